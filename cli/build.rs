@@ -11,7 +11,8 @@ fn main() -> io::Result<()> {
     // Only this target links with lld by default, and GNU ld lacks the option.
     if is("PROFILE", "release") && is("TARGET", "x86_64-unknown-linux-gnu") {
         println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
-        // A static program registers its unwind tables itself, so backtraces work without their index.
+        // A static program registers its unwind tables itself, so backtraces work without their
+        // index.
         println!("cargo::rustc-link-arg-bins=-Wl,--no-eh-frame-hdr");
     }
     let out = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
@@ -23,12 +24,14 @@ fn root() -> &'static Path {
     Path::new(if env!("CARGO_PKG_NAME") == "shoal-portable" { "../.." } else { ".." })
 }
 
-/// A pair of name and content, in Rust, for each file that `cargo xtask web` has built. There may be none. They are
-/// embedded in this crate because no other depends on it, so a new page costs little more than linking.
+/// A pair of name and content, in Rust, for each file that `cargo xtask web` has built. There may
+/// be none. They are embedded in this crate because no other depends on it, so a new page costs
+/// little more than linking.
 fn page_files() -> io::Result<Vec<String>> {
     let dist = root().join("web/dist");
     if !dist.is_dir() {
-        // Cargo takes a missing path for one that has changed, and would build this crate each time.
+        // Cargo takes a missing path for one that has changed, and would build this crate each
+        // time.
         println!("cargo::rerun-if-changed={}", root().join("web").display());
         return Ok(Vec::new());
     }

@@ -1,14 +1,17 @@
-//! Runs the tests of a program that has a `main` of its own, because it is also a shim or netd for those tests.
+//! Runs the tests of a program that has a `main` of its own, because it is also a shim or netd for
+//! those tests.
 //!
-//! It takes the arguments that nextest gives to a test program, and prints its result as Rust's own harness does, which
-//! is what `tests/guest` reads. The test programs of the engine, the agent, the API and the mesh include this file.
+//! It takes the arguments that nextest gives to a test program, and prints its result as Rust's own
+//! harness does, which is what `tests/guest` reads. The test programs of the engine, the agent, the
+//! API and the mesh include this file.
 
 use std::process::ExitCode;
 
 /// A test: its name and what it does.
 pub(crate) type Test = (&'static str, fn());
 
-/// Lists or runs the tests that the arguments select, one after the other. Those named in `ignored` are only counted.
+/// Lists or runs the tests that the arguments select, one after the other. Those named in `ignored`
+/// are only counted.
 pub(crate) fn run_all(groups: &[&[Test]], ignored: &[&str]) -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let has_flag = |flag: &str| args.iter().any(|arg| arg == flag);

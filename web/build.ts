@@ -1,4 +1,5 @@
-// Bundles the page into `dist`, compressed as `shoal ui` serves it, and enforces the budget for its size.
+// Bundles the page into `dist`, compressed as `shoal ui` serves it, and enforces the budget for its
+// size.
 
 import { build } from "esbuild";
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";

@@ -1,7 +1,8 @@
 //! What the check of a caller's rights adds to a request.
 //!
-//! One curl sends the requests of all callers that are compared, each caller's on a connection of its own. They take turns in a random
-//! order, so that a drift in the machine's speed affects all of them. The second caller is like the first, so its ratio shows the noise.
+//! One curl sends the requests of all callers that are compared, each caller's on a connection of
+//! its own. They take turns in a random order, so that a drift in the machine's speed affects all
+//! of them. The second caller is like the first, so its ratio shows the noise.
 
 use crate::api::Api;
 use crate::hosts::{Hosts, IMAGE};
@@ -56,7 +57,8 @@ struct Caller {
 }
 
 pub(crate) async fn measure(rounds: Option<usize>) -> Result<()> {
-    // The daemons and curl inherit one core. On several, the places that they happen to get matter more than any check.
+    // The daemons and curl inherit one core. On several, the places that they happen to get matter
+    // more than any check.
     let mut core = CpuSet::new();
     core.set(sched_getcpu()?)?;
     sched_setaffinity(Pid::from_raw(0), &core)?;
@@ -80,14 +82,16 @@ async fn compare_all(hosts: &Hosts, rounds: usize) -> Result<()> {
     }
     let at_port = add_users(hosts).await?;
     println!("median of {rounds}, its ratio to the first caller's, and the size of the answer");
-    // The daemons are compared apart from the port's callers, and from a host of none of them, so that all have the same load.
+    // The daemons are compared apart from the port's callers, and from a host of none of them, so
+    // that all have the same load.
     compare(hosts.host("worker1")?, &on_sockets, rounds).await?;
     compare(hosts.host(WITH_USERS)?, &at_port, rounds).await
 }
 
 /// Prints a line for each request and caller. curl runs on `host`.
 async fn compare(host: &Host, callers: &[Caller], rounds: usize) -> Result<()> {
-    // A write leaves work behind, which would slow a read after it. So each phase has only one kind of request.
+    // A write leaves work behind, which would slow a read after it. So each phase has only one kind
+    // of request.
     let mut turns = Vec::new();
     let mut order: Vec<_> = (0..callers.len()).collect();
     for phase in PHASES {

@@ -1,4 +1,5 @@
-//! A large cluster: three managers, and agents with keys and sockets of their own but without containers or networks.
+//! A large cluster: three managers, and agents with keys and sockets of their own but without
+//! containers or networks.
 
 use crate::api::{Api, Sleepers, list, until};
 use crate::hosts::{Hosts, IMAGE};
@@ -21,8 +22,8 @@ const AGENTS: usize = 5_000;
 const SERVICES_PER_AGENT: usize = 2;
 const TASKS_PER_SERVICE: usize = 15;
 const CREATED_AT_A_TIME: usize = 8;
-/// Writes and reads that are timed, and the pause after each pair. Together they last longer than the 30 s between two
-/// full passes of the control loops.
+/// Writes and reads that are timed, and the pause after each pair. Together they last longer than
+/// the 30 s between two full passes of the control loops.
 const REQUESTS: usize = 300;
 const REQUEST_PAUSE: Duration = Duration::from_millis(100);
 /// Time for the use of the CPU to settle, and over how long it is then taken.
@@ -199,8 +200,9 @@ pub(crate) struct Fleet {
 impl Fleet {
     pub(crate) fn start(hosts: &Hosts, addr: &str, token: &str) -> Result<Self> {
         let own = std::env::current_exe()?.display().to_string();
-        // Real agents have processors of their own. In a queue behind busy managers, they would miss their heartbeats.
-        // With this priority on all processors, they would leave the managers no time to answer them.
+        // Real agents have processors of their own. In a queue behind busy managers, they would
+        // miss their heartbeats. With this priority on all processors, they would leave the
+        // managers no time to answer them.
         let cpus = half_of_the_cpus()?;
         let argv =
             ["taskset", "--cpu-list", &cpus, "chrt", "--rr", "1", &own, "fleet", addr, token];

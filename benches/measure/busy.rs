@@ -1,4 +1,5 @@
-//! A cluster on a machine with no processor to spare: no leader may change, no node may be taken for lost.
+//! A cluster on a machine with no processor to spare: no leader may change, no node may be taken
+//! for lost.
 
 use crate::api::{Api, Sleepers, list};
 use crate::hosts::{Hosts, IMAGE};

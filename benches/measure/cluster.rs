@@ -34,7 +34,8 @@ pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<
     hosts.finish(outcome).await
 }
 
-/// In a network, its services are reached by addresses of tasks: its virtual ones need IPVS in the kernel.
+/// In a network, its services are reached by addresses of tasks: its virtual ones need IPVS in the
+/// kernel.
 fn rival(on_network: bool) -> Result<Option<Subject>> {
     let Ok(sockets) = std::env::var("SHOAL_BENCH_SWARM") else {
         return Ok(None);
@@ -124,7 +125,8 @@ impl Subject {
     async fn remove(&self, name: &str) -> Result<()> {
         self.nodes[0].remove_service(name).await?;
         until("no container is left", async || {
-            // Every node is asked each time. Otherwise the time would depend on which of them has the container.
+            // Every node is asked each time. Otherwise the time would depend on which of them has
+            // the container.
             let mut left = 0;
             for node in &self.nodes {
                 left += node.containers().await?;

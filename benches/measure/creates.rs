@@ -1,6 +1,8 @@
-//! One `create` after another on an overlay that every node has a task in, and the list of all services right afterwards.
+//! One `create` after another on an overlay that every node has a task in, and the list of all
+//! services right afterwards.
 //!
-//! The new services have no tasks. Shoal's have virtual addresses. Swarm's have none, since those need IPVS in the kernel.
+//! The new services have no tasks. Shoal's have virtual addresses. Swarm's have none, since those
+//! need IPVS in the kernel.
 
 use crate::api::{Api, Sleepers, list};
 use crate::figures::record_time;

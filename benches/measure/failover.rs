@@ -1,4 +1,5 @@
-//! Hosts that are lost: how long until their tasks run elsewhere, and until the next write is acknowledged.
+//! Hosts that are lost: how long until their tasks run elsewhere, and until the next write is
+//! acknowledged.
 
 use crate::api::{Sleepers, until};
 use crate::figures::record_time;

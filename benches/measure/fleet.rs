@@ -47,7 +47,8 @@ fn watch_lag(runtime: &tokio::runtime::Handle) {
 /// Answers each line of the input with a line, and ends with the input.
 ///
 /// * `grow COUNT` starts agents until there are that many, and waits for their sessions.
-/// * `leave ADDRESS` waits until all have a session with another manager, and tells when 10, 50, 90 and 99 % had one.
+/// * `leave ADDRESS` waits until all have a session with another manager, and tells when 10, 50, 90
+///   and 99 % had one.
 /// * `count containers` tells how many were made so far.
 /// * `count milliseconds` tells the CPU time of all agents so far.
 /// * `tell lag` tells the longest time for which a task of this process has waited to run.
@@ -111,7 +112,8 @@ async fn start(number: usize, manager: SocketAddr, token: &JoinToken) -> Result<
     let endpoint = Endpoint::bind(any, identity.clone(), EndpointOptions::outgoing())?;
     let ask = || join(&endpoint, manager, token, &key, Availability::Active, JOIN_MAX);
     let mut joined = ask().await;
-    // This process shares the processors with the managers, and may itself be too late for a handshake.
+    // This process shares the processors with the managers, and may itself be too late for a
+    // handshake.
     for _ in 1..JOIN_ATTEMPTS {
         if joined.is_err() {
             joined = ask().await;

@@ -1,5 +1,5 @@
-//! The machine with a floating address dies: how long until curl on another machine gets an answer again. keepalived, with its
-//! defaults, moves an address between the same proxies.
+//! The machine with a floating address dies: how long until curl on another machine gets an answer
+//! again. keepalived, with its defaults, moves an address between the same proxies.
 
 use crate::api::until;
 use crate::figures::record_time;

@@ -1,5 +1,5 @@
-//! What one change costs as a network gains services: the time from `create` until the task runs, and the CPU time of
-//! the daemons for one more task of a service.
+//! What one change costs as a network gains services: the time from `create` until the task runs,
+//! and the CPU time of the daemons for one more task of a service.
 
 use crate::api::{Api, Sleepers, until};
 use crate::hosts::{Hosts, IMAGE};
@@ -15,7 +15,8 @@ const SIZES: [usize; 3] = [10, 1_000, 3_000];
 const NODES: u8 = 5;
 const TIMES: usize = 20;
 const CREATED_AT_A_TIME: usize = 8;
-/// Time for all nodes to finish with a change. Nothing is polled meanwhile, since that would cost CPU time too.
+/// Time for all nodes to finish with a change. Nothing is polled meanwhile, since that would cost
+/// CPU time too.
 const REST: Duration = Duration::from_millis(400);
 const NETWORK: &str = "wide";
 

@@ -116,8 +116,9 @@ impl Hosts {
         Ok(Api::new(self.host("manager1")?.dir.join("docker.sock")))
     }
 
-    /// Brings [`IMAGE`] to all hosts, which must have become a Swarm, and returns its id. Swarm asks a registry for every
-    /// task unless the image is named by its id, which must be the same on all nodes.
+    /// Brings [`IMAGE`] to all hosts, which must have become a Swarm, and returns its id. Swarm
+    /// asks a registry for every task unless the image is named by its id, which must be the same
+    /// on all nodes.
     pub(crate) async fn bring_image_to_swarm(&self) -> Result<String> {
         let bring = r#"export DOCKER_HOST="unix://$0"; cd "$1"
             [ -e saved.tar ] || { docker import busybox.tar "$2" >/dev/null; docker save -o saved.tar "$2"; }
@@ -133,7 +134,8 @@ impl Hosts {
         Ok(id.trim().to_owned())
     }
 
-    /// Brings an image to every node that is nothing but this program, and whose containers run the server of updates.
+    /// Brings an image to every node that is nothing but this program, and whose containers run the
+    /// server of updates.
     pub(crate) async fn import_self(&self, image: &str) -> Result<()> {
         let archive = self.dir.path().join("self.tar");
         let mut tar = tar::Builder::new(std::fs::File::create(&archive)?);

@@ -1,4 +1,5 @@
-//! What a cluster costs while nothing happens: five nodes beside Swarm, and each node as the cluster grows.
+//! What a cluster costs while nothing happens: five nodes beside Swarm, and each node as the
+//! cluster grows.
 
 use crate::api::{Api, until};
 use crate::figures::record;

@@ -1,4 +1,5 @@
-//! An image of 250 MB is committed, saved, loaded, pushed and pulled, beside other engines and beside plain copies.
+//! An image of 250 MB is committed, saved, loaded, pushed and pulled, beside other engines and
+//! beside plain copies.
 
 use crate::figures::record_time;
 use crate::hosts::{Hosts, IMAGE};

@@ -1,4 +1,5 @@
-//! Latencies that users see, measured on hosts made of namespaces, and compared with a rival if one is available.
+//! Latencies that users see, measured on hosts made of namespaces, and compared with a rival if one
+//! is available.
 //!
 //! ```text
 //! cargo xtask bench beside PATH [PAIRS] containers and services, in turn with another build of `shoal`
@@ -27,10 +28,12 @@
 //! ```
 //! Rivals are started by the person measuring, and named by the environment:
 //!
-//! * `SHOAL_BENCH_SWARM`: sockets of the nodes of a Docker Swarm, with commas between; the first one is a manager's.
-//!   `SHOAL_BENCH_SWARM_IMAGE`: id of an image with `sleep` that all of them have.
+//! * `SHOAL_BENCH_SWARM`: sockets of the nodes of a Docker Swarm, with commas between; the first
+//!   one is a manager's. `SHOAL_BENCH_SWARM_IMAGE`: id of an image with `sleep` that all of them
+//!   have.
 //! * `SHOAL_BENCH_DOCKER`: socket of a dockerd that has the image `busybox`.
-//! * `SHOAL_BENCH_NOMAD`: the program `nomad`, which the measurement starts itself. xtask takes it from conda-forge.
+//! * `SHOAL_BENCH_NOMAD`: the program `nomad`, which the measurement starts itself. xtask takes it
+//!   from conda-forge.
 //! * `SHOAL_BENCH_BUILDAH`: command line up to and with `build`; it has the image `busybox`.
 //! * `SHOAL_BENCH_PODMAN`: command line up to and without `run`; it has the image `busybox`.
 //!
@@ -68,7 +71,8 @@ mod stack;
 
 use anyhow::{Context as _, Result, bail};
 
-/// The agents of `fleet` share the processors with their managers, so they get the daemon's allocator.
+/// The agents of `fleet` share the processors with their managers, so they get the daemon's
+/// allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,6 +1,8 @@
-//! A thousand services with ten tasks each: how long a change takes from the store into the tables of all nodes.
+//! A thousand services with ten tasks each: how long a change takes from the store into the tables
+//! of all nodes.
 //!
-//! The tasks are on agents without containers; the nodes whose tables are looked at are real, and in the network.
+//! The tasks are on agents without containers; the nodes whose tables are looked at are real, and
+//! in the network.
 
 use crate::agents::Fleet;
 use crate::api::{Api, until};

@@ -1,7 +1,9 @@
-//! One node beside Nomad on the same host: what it costs at rest, and how soon the tasks of a new service run.
+//! One node beside Nomad on the same host: what it costs at rest, and how soon the tasks of a new
+//! service run.
 //!
-//! Nomad is one agent that is both server and client, and keeps its state on the disk. Its Docker driver starts the
-//! containers in a dockerd of that host. Each side is timed until its own API reports that all tasks run.
+//! Nomad is one agent that is both server and client, and keeps its state on the disk. Its Docker
+//! driver starts the containers in a dockerd of that host. Each side is timed until its own API
+//! reports that all tasks run.
 
 use crate::api::{Api, exchange, list, until};
 use crate::cluster::Subject;
@@ -107,7 +109,8 @@ async fn become_nomad(hosts: &mut Hosts, program: &str) -> Result<Api> {
     Ok(docker)
 }
 
-/// Nomad's defaults, except that it asks nobody outside of the host, and does no cleaning while it is timed.
+/// Nomad's defaults, except that it asks nobody outside of the host, and does no cleaning while it
+/// is timed.
 fn settings(dir: &Path, docker: &Api) -> Value {
     let local = "127.0.0.1";
     json!({
@@ -185,7 +188,8 @@ async fn run_job(docker: &Api, name: &str, tasks: usize) -> Result<Duration> {
     Ok(took)
 }
 
-/// The cgroups that Nomad makes at the root of the machine's hierarchies. No setting moves them below the host's.
+/// The cgroups that Nomad makes at the root of the machine's hierarchies. No setting moves them
+/// below the host's.
 fn nomads_cgroups() -> Vec<PathBuf> {
     let places = ["nomad.slice", "cpuset/nomad", "freezer/nomad"];
     let places = places.into_iter().map(|place| Path::new("/sys/fs/cgroup").join(place));

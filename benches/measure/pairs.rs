@@ -4,7 +4,8 @@ use crate::run::SETTLE;
 use anyhow::Result;
 use std::time::Duration;
 
-/// Calls `time` with the side (0 is this build) and the number of the pair. The first pair only warms up.
+/// Calls `time` with the side (0 is this build) and the number of the pair. The first pair only
+/// warms up.
 pub(crate) async fn compare<const N: usize>(
     labels: [String; N],
     pairs: usize,

@@ -1,4 +1,5 @@
-//! Eight hosts and a registry, each behind a link of 100 Mbit/s: the time until a task of a new image runs on all of them.
+//! Eight hosts and a registry, each behind a link of 100 Mbit/s: the time until a task of a new
+//! image runs on all of them.
 
 use crate::api::{Api, list};
 use crate::busybox::busybox_root;
@@ -11,11 +12,13 @@ use std::time::{Duration, Instant};
 
 const NODES: u8 = 8;
 const REGISTRY: &str = "10.99.0.100:5000";
-/// Swarm takes the image eight times from the registry, so it gets one of this fraction of the size.
+/// Swarm takes the image eight times from the registry, so it gets one of this fraction of the
+/// size.
 const SWARM_SHARE: usize = 4;
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is installed.
+/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is
+/// installed.
 pub(crate) async fn measure(part: Option<&str>, megabytes: Option<usize>) -> Result<()> {
     let megabytes = megabytes.unwrap_or(200);
     if part != Some("swarm") {
@@ -43,7 +46,8 @@ async fn swarm(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
     time("swarm", hosts, &api, &image).await
 }
 
-/// Starts the registry, puts an image into it that does not compress, and narrows all links. Returns the pinned name.
+/// Starts the registry, puts an image into it that does not compress, and narrows all links.
+/// Returns the pinned name.
 async fn publish(hosts: &mut Hosts, megabytes: usize) -> Result<String> {
     hosts.cluster.add_host("registry", 100).await?;
     let host = hosts.host("registry")?;

@@ -1,7 +1,8 @@
-//! A stack of 10 services with 30 replicas on five hosts: from the command until all tasks run, and until all are gone.
+//! A stack of 10 services with 30 replicas on five hosts: from the command until all tasks run, and
+//! until all are gone.
 //!
-//! Both get the same file, each from its own client. The image is on every node. Services are reached by the addresses
-//! of their tasks, since Swarm's virtual ones need IPVS in the kernel.
+//! Both get the same file, each from its own client. The image is on every node. Services are
+//! reached by the addresses of their tasks, since Swarm's virtual ones need IPVS in the kernel.
 
 use crate::api::{Api, list, until};
 use crate::figures::record_time;

@@ -55,7 +55,8 @@ impl Api {
         }
     }
 
-    /// Like [`Self::decide`], for a request that has nothing wrong in it. `None`: the cluster's state does not allow it now.
+    /// Like [`Self::decide`], for a request that has nothing wrong in it. `None`: the cluster's
+    /// state does not allow it now.
     pub(crate) async fn insist<R: Request + Clone>(&mut self, request: R) -> Option<R::Response> {
         let err = match self.decide(request).await {
             Ok(response) => return Some(response),

@@ -37,13 +37,15 @@ pub struct Watch {
     unwanted: BTreeMap<TaskId, Duration>,
     /// Those of them whose node was down then: they are notified as soon as it is back.
     lost: BTreeSet<TaskId>,
-    /// The version at which each task was first seen. Clocks jump, so the tasks' own times don't tell their order.
+    /// The version at which each task was first seen. Clocks jump, so the tasks' own times don't
+    /// tell their order.
     born: BTreeMap<TaskId, u64>,
     /// The number of the run that each time of a scheduled job has got.
     runs: BTreeMap<(ServiceId, Timestamp), u64>,
     /// The tasks that an operation on their volume has stopped.
     stopped_for_data: BTreeSet<TaskId>,
-    /// Tasks that were ended without a known reason, each after the newest version at that time and its node.
+    /// Tasks that were ended without a known reason, each after the newest version at that time and
+    /// its node.
     unexplained_ends: Vec<(u64, u64, TaskId)>,
     /// The version of the networks that each node has applied.
     applied: BTreeMap<u64, u64>,
@@ -53,7 +55,8 @@ pub struct Watch {
     moves: MoveWatch,
 }
 
-/// What was seen of the leases of one node. The leader counts on a lease also while the node's daemon restarts.
+/// What was seen of the leases of one node. The leader counts on a lease also while the node's
+/// daemon restarts.
 #[derive(Debug, Default)]
 struct Leases {
     /// The end of the newest one.
@@ -101,8 +104,8 @@ impl Watch {
         self.states.last_key_value().map_or(0, |(version, _)| *version)
     }
 
-    /// A leader that is shutting down can't be looked at, but still sends its last decisions. So an end without a reason is
-    /// judged once more, by the next state that any manager shows.
+    /// A leader that is shutting down can't be looked at, but still sends its last decisions. So an
+    /// end without a reason is judged once more, by the next state that any manager shows.
     fn judge_unexplained_ends(&mut self, world: &World) {
         let newest = self.newest_version();
         let due = Vec::from_iter(self.unexplained_ends.extract_if(.., |(seen, ..)| *seen < newest));
@@ -113,10 +116,12 @@ impl Watch {
         }
     }
 
-    /// Healthy work is never ended: an agent stops a running task only if it is fenced, was replaced on another node, is
-    /// in the way of an operation on its volume, or was ended by a user. Tasks that a fault hits end without the agent, and don't come here.
+    /// Healthy work is never ended: an agent stops a running task only if it is fenced, was
+    /// replaced on another node, is in the way of an operation on its volume, or was ended by a
+    /// user. Tasks that a fault hits end without the agent, and don't come here.
     fn needless_end(&self, world: &World, node: u64, id: TaskId) -> Option<String> {
-        // The newest state that any manager ever had: the one that made the decision may be dead by now.
+        // The newest state that any manager ever had: the one that made the decision may be dead by
+        // now.
         let (_, state) = self.states.last_key_value()?;
         // A record is deleted only after its node has reported the end or has left.
         let task = state.task(id)?;
@@ -130,7 +135,8 @@ impl Watch {
             || world.must_leave(node);
         let replaced = state.tasks_by_service(task.service_id).any(|other| {
             let has_other_node = other.node_id.is_some_and(|id| Some(id) != task.node_id);
-            // Older tasks of the slot count only while they are wanted, as after a start-first update.
+            // Older tasks of the slot count only while they are wanted, as after a start-first
+            // update.
             let counts = self.born.get(&other.id) >= self.born.get(&id)
                 || other.desired <= TaskState::Running;
             task.slot != 0 && other.slot == task.slot && has_other_node && counts
@@ -143,9 +149,10 @@ impl Watch {
         is_needless.then(|| format!("healthy `{}` ({id}) on node{node} is ended", task.name()))
     }
 
-    /// No task receives a stop request while a node with a lease still sends it new connections, unless every lease of
-    /// the time when it left rotation is over, or its node was down: it had left rotation before, and a returning node
-    /// stops unwanted tasks at once. A node that gets a new lease after a gap was not waited for, and can't have been.
+    /// No task receives a stop request while a node with a lease still sends it new connections,
+    /// unless every lease of the time when it left rotation is over, or its node was down: it had
+    /// left rotation before, and a returning node stops unwanted tasks at once. A node that gets a
+    /// new lease after a gap was not waited for, and can't have been.
     fn drained_before_it_stops(&self, world: &World, node: u64, task: TaskId, now: Duration) {
         let Some(state) = world.newest() else {
             return;

@@ -1,5 +1,5 @@
-//! A user: makes, changes, reads and removes services through the control API of any manager, and remembers what was
-//! acknowledged.
+//! A user: makes, changes, reads and removes services through the control API of any manager, and
+//! remembers what was acknowledged.
 
 use crate::api::Api;
 use crate::world::{LEAVER, World, host};
@@ -169,14 +169,15 @@ impl Client {
             let register = all.entry(id).or_default();
             match answer {
                 Ok(_) => register.acknowledged(value),
-                // Even a rejected request may have taken effect in an earlier attempt by the forwarding manager.
+                // Even a rejected request may have taken effect in an earlier attempt by the
+                // forwarding manager.
                 Err(_) => register.unknown(value),
             }
         });
     }
 
-    /// Services of several kinds: replicated and global, fenced and not, with a volume, in a network, found by name, with
-    /// a port on every node, with a schedule, with a route.
+    /// Services of several kinds: replicated and global, fenced and not, with a volume, in a
+    /// network, found by name, with a port on every node, with a schedule, with a route.
     fn spec(&mut self, number: u128) -> ServiceSpec {
         let mode = match number % 8 {
             7 => ServiceMode::Global,

@@ -31,7 +31,8 @@ impl SimulatedClock {
         self.skipped_s.fetch_add(time.as_secs(), Ordering::SeqCst);
     }
 
-    /// As [`Self::skip`], but the leader's loops take it for time that has passed, and not for a jump of the clock.
+    /// As [`Self::skip`], but the leader's loops take it for time that has passed, and not for a
+    /// jump of the clock.
     pub(crate) fn leap(&self, time: Duration) {
         self.skip(time);
         self.leapt_s.fetch_add(time.as_secs(), Ordering::SeqCst);

@@ -1,4 +1,5 @@
-//! Damage to a manager's Raft files, and the checks that it is healed, and that no sound log is taken for damaged.
+//! Damage to a manager's Raft files, and the checks that it is healed, and that no sound log is
+//! taken for damaged.
 
 use crate::disk::MemoryDisk;
 use crate::milestone::Milestone;
@@ -59,8 +60,8 @@ fn last_segment(disk: &MemoryDisk, log: &Path) -> PathBuf {
     log.join(names.filter(|name| name.starts_with("log-")).max().unwrap_or_default())
 }
 
-/// The voters by their nodes, if they are the wanted managers, and all run and know that. Only then does a quorum
-/// outlive the loss of any one log.
+/// The voters by their nodes, if they are the wanted managers, and all run and know that. Only then
+/// does a quorum outlive the loss of any one log.
 pub(crate) fn settled_voters(world: &World) -> Option<Vec<Victim>> {
     let state = world.newest()?;
     let mut voters = Vec::new();

@@ -25,8 +25,8 @@ struct Content {
     bytes: Vec<u8>,
     /// Blocks that were written since the last sync, as they were before.
     before: BTreeMap<usize, Vec<u8>>,
-    /// Blocks whose sync failed, as they were before: the system takes them for clean, so that no later sync writes
-    /// them, unless they are written again.
+    /// Blocks whose sync failed, as they were before: the system takes them for clean, so that no
+    /// later sync writes them, unless they are written again.
     lost: BTreeMap<usize, Vec<u8>>,
     /// Bytes of the file that survive for sure.
     synced_len: usize,
@@ -127,7 +127,8 @@ impl MemoryDisk {
         }
     }
 
-    /// Removes a file or a folder from the device, after everything that was written has reached it.
+    /// Removes a file or a folder from the device, after everything that was written has reached
+    /// it.
     pub(crate) fn lose(&self, path: &Path) {
         let mut files = self.write_back();
         files.names.retain(|name, _| !name.starts_with(path));

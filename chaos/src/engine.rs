@@ -1,7 +1,8 @@
-//! Containers that only exist in memory: they take time to make, start and stop, and die at their deadline.
+//! Containers that only exist in memory: they take time to make, start and stop, and die at their
+//! deadline.
 //!
-//! A container outlives its daemon, as one under a shim does, and its deadline is enforced whether the daemon lives or
-//! not. It does not outlive its machine.
+//! A container outlives its daemon, as one under a shim does, and its deadline is enforced whether
+//! the daemon lives or not. It does not outlive its machine.
 
 use crate::Trace;
 use crate::volume_disk::{Content, LocalVolume, VolumeDisk};
@@ -58,7 +59,8 @@ pub struct Container {
 /// The fencing times of a container, in nanoseconds, as its shim keeps them.
 #[derive(Debug, Clone, Copy)]
 struct Deadline {
-    /// `None` once the stop signal was sent. The program ignores it, which is the worst case for a second copy.
+    /// `None` once the stop signal was sent. The program ignores it, which is the worst case for a
+    /// second copy.
     signal_at: Option<u64>,
     kill_at: u64,
 }
@@ -190,7 +192,8 @@ impl FakeEngine {
         stops
     }
 
-    /// Signals and kills the containers whose time has come. Returns the owners of those that got their signal.
+    /// Signals and kills the containers whose time has come. Returns the owners of those that got
+    /// their signal.
     pub fn enforce_deadlines(&self, now_ns: u64) -> Vec<TaskId> {
         let mut signalled = Vec::new();
         self.state.send_if_modified(|state| {

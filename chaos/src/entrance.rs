@@ -1,4 +1,5 @@
-//! A user who takes one ingress node after the other out of service, and the rules for what those nodes tell load balancers.
+//! A user who takes one ingress node after the other out of service, and the rules for what those
+//! nodes tell load balancers.
 
 use crate::api::Api;
 use crate::milestone::Milestone;

@@ -79,7 +79,8 @@ impl Faults {
         self.world.with_plan(|plan| plan.demoted = Some(manager));
     }
 
-    /// A worker leaves, and joins again as a new node. Half of the time its daemon is restarted meanwhile.
+    /// A worker leaves, and joins again as a new node. Half of the time its daemon is restarted
+    /// meanwhile.
     pub(crate) fn replace_worker(&mut self) {
         self.note(format_args!("node{LEAVER} is to leave"));
         let id = self.world.node_id(LEAVER);
@@ -89,7 +90,8 @@ impl Faults {
         }
     }
 
-    /// All certificates become due, or expire. A running daemon notices that within minutes, a starting one at once.
+    /// All certificates become due, or expire. A running daemon notices that within minutes, a
+    /// starting one at once.
     pub(crate) fn age_certificates(&mut self) {
         let time = CERTIFICATE_LIFE.mul_f64(if self.random.random() { 0.9 } else { 1.1 });
         self.note(format_args!("all wall clocks skip {time:?}"));
@@ -112,7 +114,8 @@ impl Faults {
         self.is_damage_due = true;
     }
 
-    /// Carries out [`Self::damage_log`] if its time has come. The daemon is killed for it, and starts again at once.
+    /// Carries out [`Self::damage_log`] if its time has come. The daemon is killed for it, and
+    /// starts again at once.
     pub(crate) fn follow_damage(&mut self, sim: &mut Sim<'_>) {
         if !self.is_damage_due {
             return;
@@ -144,7 +147,8 @@ impl Faults {
         }
     }
 
-    /// Any node. Half of the time it is one that data or a task is moving from or to, if there is such a node.
+    /// Any node. Half of the time it is one that data or a task is moving from or to, if there is
+    /// such a node.
     fn pick_node(&mut self) -> u64 {
         let mut busy = Vec::new();
         if let Some(state) = self.world.newest().filter(|_| self.random.random()) {
@@ -216,7 +220,8 @@ impl Faults {
         }
     }
 
-    /// A planned restart: the daemon announces it and ends, and is there again after the next pause.
+    /// A planned restart: the daemon announces it and ends, and is there again after the next
+    /// pause.
     fn restart(&mut self, node: u64) {
         if !self.off.contains(&node) && self.restarting.insert(node) {
             self.note(format_args!("node{node} is told to restart"));

@@ -1,4 +1,5 @@
-//! What the databases have acknowledged, and the check that every write finds all of that in its volume.
+//! What the databases have acknowledged, and the check that every write finds all of that in its
+//! volume.
 
 use crate::milestone::Milestone;
 use crate::volume_disk::{Content, LocalVolume};
@@ -20,7 +21,8 @@ pub(crate) struct Ledger {
 struct History {
     /// The epoch of the last write.
     epoch: u64,
-    /// What the data has been since it was last restored or reset, the oldest first. It is never empty.
+    /// What the data has been since it was last restored or reset, the oldest first. It is never
+    /// empty.
     contents: Vec<Content>,
     /// How each later epoch has begun.
     switches: BTreeMap<u64, Switch>,
@@ -73,7 +75,8 @@ impl Ledger {
         }
     }
 
-    /// A database writes to a local volume, and acknowledges that. Returns the operations that this is the first write after.
+    /// A database writes to a local volume, and acknowledges that. Returns the operations that this
+    /// is the first write after.
     ///
     /// # Errors
     /// The volume does not have the data that it must have.
@@ -100,7 +103,8 @@ impl History {
     /// Follows the switches up to `epoch`, and checks that they can have led to `found`.
     fn advance(&mut self, epoch: u64, found: Content) -> Result<Vec<Milestone>, String> {
         let mut reached = Vec::new();
-        // Copies are asynchronous, so a failover may lose the newest writes. Nothing else may lose any.
+        // Copies are asynchronous, so a failover may lose the newest writes. Nothing else may lose
+        // any.
         let mut may_lose_writes = false;
         for epoch in self.epoch + 1..=epoch {
             let switch = self.switches.get(&epoch);
@@ -121,7 +125,8 @@ impl History {
             }
         }
         self.epoch = epoch;
-        // What an earlier failover has left behind stays in the list, because another standby may still have it.
+        // What an earlier failover has left behind stays in the list, because another standby may
+        // still have it.
         let last = self.contents.last();
         let is_possible =
             last == Some(&found) || (may_lose_writes && self.contents.contains(&found));
@@ -140,7 +145,8 @@ mod tests {
     use shoal_engine::Stamp;
     use shoal_model::VolumeId;
 
-    /// Whether a write may find `content` in `epoch`, after writes 1 to 3 in the first epoch and these switches.
+    /// Whether a write may find `content` in `epoch`, after writes 1 to 3 in the first epoch and
+    /// these switches.
     fn allows(switches: &[Switch], epoch: u64, content: u64) -> bool {
         let mut ledger = Ledger::default();
         ledger.add_database("db");

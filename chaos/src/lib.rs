@@ -1,21 +1,24 @@
 //! Deterministic simulation: three managers and ten agents in one process, from one seed.
 //!
-//! The nodes' lifecycle, managers and agents are the real ones, and so are keys, certificates and their files. The fakes
-//! are the seams: the disks of Raft and the agent ([`MemoryDisk`], [`RecordDisk`]), the network ([`SimulatedLink`] over
-//! turmoil's TCP), the clocks ([`SimulatedClock`]), the containers ([`FakeEngine`]) and the overlay ([`FakeOverlay`]).
-//! The nodes' part in operations on volumes is simulated too, by the rules of [`shoal_volumes::orders`].
-//! Nothing here starts a thread or asks the machine for the time.
+//! The nodes' lifecycle, managers and agents are the real ones, and so are keys, certificates and
+//! their files. The fakes are the seams: the disks of Raft and the agent ([`MemoryDisk`],
+//! [`RecordDisk`]), the network ([`SimulatedLink`] over turmoil's TCP), the clocks
+//! ([`SimulatedClock`]), the containers ([`FakeEngine`]) and the overlay ([`FakeOverlay`]). The
+//! nodes' part in operations on volumes is simulated too, by the rules of
+//! [`shoal_volumes::orders`]. Nothing here starts a thread or asks the machine for the time.
 //!
-//! * [`simulate`]: one run: seeded faults, then healing, then a check that everything has recovered.
+//! * [`simulate`]: one run: seeded faults, then healing, then a check that everything has
+//!   recovered.
 //! * [`simulate_days`]: a year without faults, in which nothing may grow or expire.
 //! * [`simulate_wrong_clocks`]: releases during which clocks jump by a day.
 //! * [`World`]: the state that outlives a crash, and outside observations of it.
 //! * [`checks`]: conditions that must hold at every instant, or at the end.
 //! * [`Milestone`]: what every run must reach.
 //!
-//! `client` changes services and their routes, and `operator` changes nodes. `stacks`, `rebalancing`, `entrance` and `volumes` each
-//! have the users and the checks for their part, and `routes` checks what the ingress nodes know. `damage` damages a manager's
-//! log, and checks that it is replaced.
+//! `client` changes services and their routes, and `operator` changes nodes. `stacks`,
+//! `rebalancing`, `entrance` and `volumes` each have the users and the checks for their part, and
+//! `routes` checks what the ingress nodes know. `damage` damages a manager's log, and checks that
+//! it is replaced.
 #![forbid(unsafe_code)]
 
 mod api;

@@ -13,7 +13,8 @@ pub enum Milestone {
     /// A deployment has failed, and has taken its services back by itself.
     StackReversed,
     StackRemoved,
-    /// A task has written to the data that a move has brought. The next four mean the same for their operations.
+    /// A task has written to the data that a move has brought. The next four mean the same for
+    /// their operations.
     VolumeMoved,
     VolumeRestored,
     VolumeReset,

@@ -1,5 +1,5 @@
-//! Streams over turmoil's TCP. There is no TLS: a peer's certificate is looked up by its host, and its dates are not
-//! checked.
+//! Streams over turmoil's TCP. There is no TLS: a peer's certificate is looked up by its host, and
+//! its dates are not checked.
 
 use crate::world::{World, host};
 use async_trait::async_trait;
@@ -84,8 +84,8 @@ fn node_at(addr: SocketAddr) -> Option<u64> {
     turmoil::reverse_lookup(addr.ip())?.strip_prefix("node")?.parse().ok()
 }
 
-/// Serves the streams of this host until it crashes or the future is dropped. There is no bulk port, so the streams
-/// with the data of volumes come here too, and go to `take_data`.
+/// Serves the streams of this host until it crashes or the future is dropped. There is no bulk
+/// port, so the streams with the data of volumes come here too, and go to `take_data`.
 ///
 /// # Errors
 /// The socket can't be bound.

@@ -1,4 +1,5 @@
-//! The daemon on a simulated machine, and the administrator who runs `init`, `join`, `unlock` and `leave` there.
+//! The daemon on a simulated machine, and the administrator who runs `init`, `join`, `unlock` and
+//! `leave` there.
 
 use crate::damage;
 use crate::disk::INJECTED;
@@ -31,8 +32,8 @@ pub(crate) async fn run(world: World, number: u64) -> Result<(), Box<dyn Error>>
     std::future::pending().await
 }
 
-/// Runs one daemon from its start to its shutdown. Returns whether it was told to restart. `founding` has the settings
-/// with which the first node makes the cluster.
+/// Runs one daemon from its start to its shutdown. Returns whether it was told to restart.
+/// `founding` has the settings with which the first node makes the cluster.
 pub(crate) async fn run_daemon(world: &World, number: u64, founding: fn() -> InitOptions) -> bool {
     let machine = world.machine(number);
     world.trace().note(format_args!("node{number} starts"));

@@ -1,4 +1,5 @@
-//! The cluster's administrator: promotes, demotes, labels and removes nodes until the store matches the plan.
+//! The cluster's administrator: promotes, demotes, labels and removes nodes until the store matches
+//! the plan.
 
 use crate::damage;
 use crate::network::{SimulatedLink, addr};

@@ -1,5 +1,5 @@
-//! The overlay of one machine, which only records the state that it receives: bringing a state into force takes time,
-//! and fails now and then.
+//! The overlay of one machine, which only records the state that it receives: bringing a state into
+//! force takes time, and fails now and then.
 //!
 //! The applied state outlives the daemon, as rules in a kernel do. It does not outlive the machine.
 

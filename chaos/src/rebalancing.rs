@@ -18,7 +18,8 @@ const REPLICAS: u64 = 4;
 /// The ids of this user's services follow this one.
 const FIRST_ID: u128 = 2_000_000;
 
-/// Rebalances one service after the other, until the faults have ended and a task has moved. The last service stays.
+/// Rebalances one service after the other, until the faults have ended and a task has moved. The
+/// last service stays.
 pub(crate) async fn run_user(world: World) {
     let mut api = Api::new(world.clone());
     for round in 1.. {
@@ -31,7 +32,8 @@ pub(crate) async fn run_user(world: World) {
     }
 }
 
-/// The service runs on the nodes that have its name as a label. That is one node at first, and then two.
+/// The service runs on the nodes that have its name as a label. That is one node at first, and then
+/// two.
 async fn rebalance_crowded_service(api: &mut Api, id: ServiceId, name: String) {
     let first = api.random.random_range(1..LEAVER - 1);
     let second = api.random.random_range(first + 1..LEAVER);
@@ -79,7 +81,8 @@ pub(crate) struct MoveWatch {
 }
 
 impl MoveWatch {
-    /// The cluster has one move at a time, and no move takes the service below the count that it wants.
+    /// The cluster has one move at a time, and no move takes the service below the count that it
+    /// wants.
     pub(crate) fn look(&mut self, world: &World, state: &State) {
         let services = state.services().filter(|service| !service.pending_delete);
         let moves: Vec<Move> = services.filter_map(|service| service.rebalance.current).collect();

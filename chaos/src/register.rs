@@ -1,7 +1,8 @@
 //! The states in which a client may find a service after writes, some with an unknown outcome.
 //!
-//! Updates name the version that they were made from, so that one that was overtaken can't take effect any more:
-//! after an acknowledged write only that one and the unknown ones after it are possible.
+//! Updates name the version that they were made from, so that one that was overtaken can't take
+//! effect any more: after an acknowledged write only that one and the unknown ones after it are
+//! possible.
 
 use shoal_model::ServiceSpec;
 

@@ -1,6 +1,7 @@
 //! What ingress nodes must know: exactly the routes of the store, and only tasks that are ready.
 //!
-//! The checks work that out from the specs and the tasks, and not with the manager's code for the network feed.
+//! The checks work that out from the specs and the tasks, and not with the manager's code for the
+//! network feed.
 
 use crate::milestone::Milestone;
 use crate::world::World;
@@ -14,7 +15,8 @@ use std::collections::BTreeSet;
 /// Each route, with the service that it leads to.
 type Routes<'a> = BTreeSet<(&'a RouteKey, ServiceId)>;
 
-/// Checks the networks that a node has just applied against `state`, the store at the version that they show.
+/// Checks the networks that a node has just applied against `state`, the store at the version that
+/// they show.
 pub(crate) fn check_applied(world: &World, number: u64, applied: &NetState, state: &State) {
     // A node that starts from its own disk has no routes until the leader sends them.
     if applied.proxy.own.is_none() {
@@ -42,8 +44,8 @@ pub(crate) fn check_applied(world: &World, number: u64, applied: &NetState, stat
     }
 }
 
-/// The nodes whose routes are not the final ones. An ingress node has all routes, with the tasks that really run, and
-/// any other node has none.
+/// The nodes whose routes are not the final ones. An ingress node has all routes, with the tasks
+/// that really run, and any other node has none.
 pub(crate) fn unwell(world: &World, state: &State) -> Vec<String> {
     let stored = stored_routes(state);
     let containers = world.machines().flat_map(|(_, machine)| machine.engine.containers());

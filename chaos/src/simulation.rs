@@ -27,15 +27,16 @@ const CHANGES: [fn(&mut Faults); 6] = [
 ];
 /// Milliseconds between two faults.
 const BETWEEN_FAULTS_MS: std::ops::Range<u64> = 50..2_000;
-/// Simulated time after the faults in which the users must reach every [`Milestone`]. The leader may wait for a time that
-/// a wrong clock has put minutes into the future.
+/// Simulated time after the faults in which the users must reach every [`Milestone`]. The leader
+/// may wait for a time that a wrong clock has put minutes into the future.
 const FINISHING: Duration = Duration::from_secs(300);
-/// Simulated time in which everything must be well again after that: an update that replaces the tasks of all nodes
-/// one after the other may have just begun.
+/// Simulated time in which everything must be well again after that: an update that replaces the
+/// tasks of all nodes one after the other may have just begun.
 const HEALING: Duration = Duration::from_secs(120);
 /// How long it must then stay well.
 const CALM: Duration = Duration::from_secs(5);
-/// The last look is repeated for this long: a scheduled job never stops writing, so an entry may be on its way.
+/// The last look is repeated for this long: a scheduled job never stops writing, so an entry may be
+/// on its way.
 const LAST_LOOK: Duration = Duration::from_millis(200);
 /// Messages that may wait in a simulated socket.
 const SOCKET_MESSAGES: usize = 1 << 14;
@@ -52,7 +53,8 @@ pub struct Summary {
     /// How much that was.
     pub events: u64,
     pub elapsed: Duration,
-    /// How many of the [`Milestone`]s were reached while the faults lasted. The others were reached afterwards.
+    /// How many of the [`Milestone`]s were reached while the faults lasted. The others were reached
+    /// afterwards.
     pub reached_under_faults: usize,
     /// Simulated time from the end of the faults until all was well.
     pub healed_within: Duration,
@@ -172,7 +174,8 @@ pub(crate) fn network<'s>(seed: u64, step: Duration, duration: Duration) -> Sim<
 /// Runs one seed. `trace` collects what happens.
 ///
 /// # Errors
-/// A rule was broken, a [`Milestone`] was not reached, or the cluster did not become well after the faults.
+/// A rule was broken, a [`Milestone`] was not reached, or the cluster did not become well after the
+/// faults.
 pub fn simulate(seed: u64, trace: Trace) -> Result<Summary, Failure> {
     let folder = data_roots(seed)?;
     let world = World::new(seed, trace, folder.path());

@@ -1,8 +1,8 @@
-//! A user who deploys, changes, prunes, rolls back and removes stacks, and the rule that a version counts whole or not
-//! at all.
+//! A user who deploys, changes, prunes, rolls back and removes stacks, and the rule that a version
+//! counts whole or not at all.
 //!
-//! Each set of files that the user sends is an *edition*, whose number is a label of its services. A rollback makes a
-//! new version of an old edition.
+//! Each set of files that the user sends is an *edition*, whose number is a label of its services.
+//! A rollback makes a new version of an old edition.
 
 use crate::api::Api;
 use crate::milestone::Milestone;
@@ -34,8 +34,8 @@ const OPTIONS: DeployOptions = DeployOptions {
 /// The update of a failing edition is rolled back after this long.
 const FAILING_DEADLINE_MS: u64 = 2_000;
 
-/// A fault can take the old task of a failing edition's `web`. Its update then ends without a rollback, and only this
-/// timeout ends the deployment.
+/// A fault can take the old task of a failing edition's `web`. Its update then ends without a
+/// rollback, and only this timeout ends the deployment.
 const FAILING_TIMEOUT_MS: u64 = 30_000;
 
 const MILESTONES: [Milestone; 6] = [
@@ -55,7 +55,8 @@ struct Files {
     has_worker: bool,
 }
 
-/// Takes one stack after the other through its life, until the faults have ended and all [`MILESTONES`] are reached.
+/// Takes one stack after the other through its life, until the faults have ended and all
+/// [`MILESTONES`] are reached.
 pub(crate) async fn run_user(world: World) {
     let mut user = User { api: Api::new(world.clone()), stack: String::new(), requests: 0 };
     let is_needed =
@@ -137,7 +138,8 @@ impl User {
         self.api.insist(request).await.is_some() && self.follow(id).await
     }
 
-    /// As the command line does it: first the versions, so that no deployment brings a service back.
+    /// As the command line does it: first the versions, so that no deployment brings a service
+    /// back.
     async fn remove(&mut self) {
         self.api.insist(RemoveStack(self.stack.clone())).await;
         let is_removed = |state: &State| state.stacks().all(|stack| stack.name != self.stack);
@@ -148,7 +150,8 @@ impl User {
         }
     }
 
-    /// Sends the first item ahead, as the pieces of a large stack are sent. Returns the request with the others.
+    /// Sends the first item ahead, as the pieces of a large stack are sent. Returns the request
+    /// with the others.
     async fn stage(&mut self, id: DeploymentId, mut items: Vec<Item>) -> Option<DeployStack> {
         let name = self.stack.clone();
         let before = self.api.decide(GetStack(name.clone())).await.ok();
@@ -241,8 +244,9 @@ pub(crate) struct StackWatch {
 }
 
 impl StackWatch {
-    /// A version has all that the user sent, no service gets a spec of an edition that does not count, and a completed
-    /// version has left nothing of another. Of a version that was rolled back, nothing is left.
+    /// A version has all that the user sent, no service gets a spec of an edition that does not
+    /// count, and a completed version has left nothing of another. Of a version that was rolled
+    /// back, nothing is left.
     pub(crate) fn look(&mut self, world: &World, state: &State) {
         for stack in state.stacks() {
             self.look_at_stack(world, state, stack);

@@ -7,7 +7,8 @@ use shoal_model::{OperationId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The data of a volume, known by the number of its last write. No two writes of a run have the same number.
+/// The data of a volume, known by the number of its last write. No two writes of a run have the
+/// same number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Content(pub(crate) u64);
 

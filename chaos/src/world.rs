@@ -24,7 +24,8 @@ pub const CANDIDATES: u64 = 4;
 /// Nodes, each with an agent and an engine.
 pub const NODES: u64 = 10;
 
-/// The node that leaves and joins again. It gets no volumes, because their tasks would wait for it forever.
+/// The node that leaves and joins again. It gets no volumes, because their tasks would wait for it
+/// forever.
 pub(crate) const LEAVER: u64 = NODES;
 
 /// The shortest life that a cluster allows.
@@ -51,7 +52,8 @@ pub struct Machine {
     pub restart: Arc<Notify>,
 }
 
-/// A fault that lasts until its user ends it, whatever else is repaired meanwhile. It names the node.
+/// A fault that lasts until its user ends it, whatever else is repaired meanwhile. It names the
+/// node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Outage {
     PowerOff(u64),

@@ -1,17 +1,21 @@
-//! mimalloc for the daemon, netd and the proxy, and the C library's allocator for every other process.
+//! mimalloc for the daemon, netd and the proxy, and the C library's allocator for every other
+//! process.
 //!
-//! Under load, the C library's allocator took a third of the time of Raft's thread. But mimalloc touches a page or more
-//! for each size of block, which doubles the private memory of a shim and slows the start of a client.
+//! Under load, the C library's allocator took a third of the time of Raft's thread. But mimalloc
+//! touches a page or more for each size of block, which doubles the private memory of a shim and
+//! slows the start of a client.
 //!
-//! The daemon's large blocks also come from the C library. mimalloc keeps freed blocks with their thread, and the daemon has many
-//! threads that each need a large buffer now and then. `shoal_daemon`'s module `heap` returns those blocks to the kernel.
+//! The daemon's large blocks also come from the C library. mimalloc keeps freed blocks with their
+//! thread, and the daemon has many threads that each need a large buffer now and then.
+//! `shoal_daemon`'s module `heap` returns those blocks to the kernel.
 
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::{CStr, c_char, c_int};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The largest block that the daemon takes from mimalloc. The store's objects and the nodes of its maps are smaller.
+/// The largest block that the daemon takes from mimalloc. The store's objects and the nodes of its
+/// maps are smaller.
 const DAEMON_BYTES_MAX: usize = 8 << 10;
 
 /// glibc calls this with the arguments of `main`, before Rust's runtime allocates anything.
@@ -37,9 +41,11 @@ fn mimalloc_bytes_max<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> usize {
     }
 }
 
-/// Returns the calling thread's empty pages to the kernel. By itself, mimalloc looks for them only while that thread is busy.
+/// Returns the calling thread's empty pages to the kernel. By itself, mimalloc looks for them only
+/// while that thread is busy.
 pub(crate) fn release_free_pages() {
-    // SAFETY: this is the declaration of mimalloc.h, and any thread may call the function at any time.
+    // SAFETY: this is the declaration of mimalloc.h, and any thread may call the function at any
+    // time.
     unsafe extern "C" {
         safe fn mi_collect(force: bool);
     }
@@ -47,7 +53,8 @@ pub(crate) fn release_free_pages() {
 }
 
 struct BySize {
-    /// The largest block that comes from mimalloc. Set before the first allocation, and never after it.
+    /// The largest block that comes from mimalloc. Set before the first allocation, and never after
+    /// it.
     mimalloc_bytes_max: AtomicUsize,
 }
 
@@ -62,7 +69,8 @@ impl BySize {
 
 macro_rules! forward {
     ($self:ident, $layout:ident, $method:ident($($argument:ident),*)) => {
-        // SAFETY: the caller keeps the contract of `GlobalAlloc`, so it names a block with the size that chose its allocator.
+        // SAFETY: the caller keeps the contract of `GlobalAlloc`, so it names a block with the size
+        // that chose its allocator.
         unsafe {
             match $self.uses_mimalloc($layout.size()) {
                 true => MiMalloc.$method($($argument),*),
@@ -86,8 +94,8 @@ unsafe impl GlobalAlloc for BySize {
         if self.uses_mimalloc(layout.size()) == self.uses_mimalloc(size) {
             return forward!(self, layout, realloc(block, layout, size));
         }
-        // SAFETY: the caller promises that `size` is valid for this alignment. The two blocks are distinct, and each has the
-        // bytes that are copied.
+        // SAFETY: the caller promises that `size` is valid for this alignment. The two blocks are
+        // distinct, and each has the bytes that are copied.
         unsafe {
             let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
             if !moved.is_null() {

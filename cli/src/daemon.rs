@@ -1,4 +1,5 @@
-//! The command line of `shoal daemon` and `dockerd`. The flags come from the daemon's table of settings.
+//! The command line of `shoal daemon` and `dockerd`. The flags come from the daemon's table of
+//! settings.
 
 use clap::builder::BoolishValueParser;
 use clap::parser::ValueSource;
@@ -8,7 +9,8 @@ use shoal_host::DaemonSetup;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-/// Runs the daemon if the command line asks for it. Not inlined, so that its stack is not part of every shim.
+/// Runs the daemon if the command line asks for it. Not inlined, so that its stack is not part of
+/// every shim.
 #[inline(never)]
 pub(crate) fn run_if_invoked(page: ServePage) -> Option<std::process::ExitCode> {
     Some(match invoked(std::env::args_os().collect())? {

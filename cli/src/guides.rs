@@ -1,7 +1,7 @@
 //! Checks that the commands in the book's guides are ones that `shoal` accepts.
 //!
-//! A command in a block of shell code must parse as it stands. A command in a sentence may leave out its arguments,
-//! but its subcommands and flags must exist.
+//! A command in a block of shell code must parse as it stands. A command in a sentence may leave
+//! out its arguments, but its subcommands and flags must exist.
 
 use clap::error::ErrorKind;
 use shoal_daemon::Program;
@@ -43,7 +43,8 @@ fn refusal(words: &[String], is_complete: bool) -> Option<clap::Error> {
     })
 }
 
-/// The lines of a page's `sh` blocks, which are complete commands, and the code in its sentences, which need not be.
+/// The lines of a page's `sh` blocks, which are complete commands, and the code in its sentences,
+/// which need not be.
 fn code_of(page: &str) -> Vec<(String, bool)> {
     let mut code = Vec::new();
     for (index, part) in page.split("```").enumerate() {

@@ -47,8 +47,8 @@ fn abort_on_panic() {
     }));
 }
 
-/// The bundle when this is a shim as the daemon starts it. There is one per container: it takes neither the time nor
-/// the memory of parsing all commands.
+/// The bundle when this is a shim as the daemon starts it. There is one per container: it takes
+/// neither the time nor the memory of parsing all commands.
 fn shim_bundle(mut args: impl Iterator<Item = OsString>) -> Option<PathBuf> {
     let mode = args.nth(1)?;
     let flag = args.next()?;

@@ -1,4 +1,5 @@
-//! The dependencies that all parts of a manager share, and linearizable reads and writes through them.
+//! The dependencies that all parts of a manager share, and linearizable reads and writes through
+//! them.
 
 use crate::claims::Budgets;
 use crate::dns_providers::Providers;
@@ -24,11 +25,12 @@ use tokio_util::sync::CancellationToken;
 /// How often an allocation of addresses is tried, if other requests keep taking them first.
 const ALLOCATIONS_MAX: u32 = 20;
 
-/// After this wait a write goes on without its turn. Turns only save conflicts, and a slow disk, a lost quorum or a hostile
-/// node must not make requests queue behind each other.
+/// After this wait a write goes on without its turn. Turns only save conflicts, and a slow disk, a
+/// lost quorum or a hostile node must not make requests queue behind each other.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The control API, the loops, the dispatcher, the authority and the role manager each hold a clone.
+/// The control API, the loops, the dispatcher, the authority and the role manager each hold a
+/// clone.
 #[derive(Clone)]
 pub struct Context {
     pub store: Store,
@@ -43,21 +45,25 @@ pub struct Context {
     pub volume_feeds: VolumeFeeds,
     /// What the requests of routes show. It is kept up as long as the loops run.
     pub judgements: Judgements,
-    /// The condition `quorum_lost`, while this manager has it. All others are in the store: `State::conditions`.
+    /// The condition `quorum_lost`, while this manager has it. All others are in the store:
+    /// `State::conditions`.
     pub lost_quorum: watch::Sender<Option<Condition>>,
     /// What the checks of ingress nodes have found, while this manager leads.
     pub ingress: watch::Sender<IngressFindings>,
-    /// The clients of the providers of DNS and of floating addresses, with their limits of requests.
+    /// The clients of the providers of DNS and of floating addresses, with their limits of
+    /// requests.
     pub providers: Providers,
     /// `None` in a manager without a host.
     pub registries: Option<Arc<dyn Registries>>,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
-    /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not lose for ever.
+    /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not
+    /// lose for ever.
     pub turns: Arc<RwLock<()>>,
     /// Set in the copy that executes a user's request. Its proposals carry this author.
     pub author: Option<Arc<Author>>,
-    /// Set in the copy that executes the request of somebody who is no admin. Each of its proposals has to pass it.
+    /// Set in the copy that executes the request of somebody who is no admin. Each of its proposals
+    /// has to pass it.
     pub gate: Option<Arc<Gate>>,
     /// Ends the background work of the holder.
     pub cancel: CancellationToken,
@@ -106,7 +112,8 @@ impl Context {
         Ok(())
     }
 
-    /// Commits the changes that `decide` computes from a view. On a conflict, it decides again from a newer view.
+    /// Commits the changes that `decide` computes from a view. On a conflict, it decides again from
+    /// a newer view.
     pub(crate) async fn propose_decided<T: Send>(
         &self,
         state: &State,

@@ -1,4 +1,5 @@
-//! Signs a node's certificate: by the services that the cluster names for a root, or else with the root's key.
+//! Signs a node's certificate: by the services that the cluster names for a root, or else with the
+//! root's key.
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -63,7 +64,8 @@ impl Issuer<'_> {
         Err(IssueError::External(failures.join("; ")))
     }
 
-    /// Issues a certificate for a manager that recovers. If the root's key is at hand, no external service is needed.
+    /// Issues a certificate for a manager that recovers. If the root's key is at hand, no external
+    /// service is needed.
     pub(crate) async fn issue_in_need(
         self,
         subject: &Subject,

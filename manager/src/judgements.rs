@@ -1,4 +1,5 @@
-//! What the leader has concluded from the requests of routes. `loops::judge` writes it, and it lives in memory only.
+//! What the leader has concluded from the requests of routes. `loops::judge` writes it, and it
+//! lives in memory only.
 
 use shoal_model::ServiceId;
 use shoal_model::survey::Score;

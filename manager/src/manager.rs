@@ -1,8 +1,9 @@
-//! One manager: Raft, store, control API, certificate authority, loops and dispatcher, wired together.
+//! One manager: Raft, store, control API, certificate authority, loops and dispatcher, wired
+//! together.
 //!
-//! [`Manager::start`] founds a cluster, takes a place in one, or goes on where the last process stopped. The daemon
-//! hands every stream of the control port to the [`ManagerHandle`]. Loops run while this manager leads and end, joined,
-//! when it does not.
+//! [`Manager::start`] founds a cluster, takes a place in one, or goes on where the last process
+//! stopped. The daemon hands every stream of the control port to the [`ManagerHandle`]. Loops run
+//! while this manager leads and end, joined, when it does not.
 
 mod bootstrap;
 mod handler;
@@ -91,7 +92,8 @@ pub struct ManagerOptions {
     pub ids: Arc<dyn IdSource>,
     /// Seam: decides election timeouts.
     pub seed: u64,
-    /// Without a host the manager asks no node, has no events, and neither scales services nor follows tags.
+    /// Without a host the manager asks no node, has no events, and neither scales services nor
+    /// follows tags.
     pub host: Option<Host>,
 }
 
@@ -100,8 +102,8 @@ pub struct ManagerOptions {
 pub enum Start {
     /// The first manager of a new cluster, with the entries of [`Founding::first`].
     Found(Vec<Vec<StoreAction>>),
-    /// A manager of a cluster that is there: with the place that it has from before, else with one that it asks these
-    /// managers for.
+    /// A manager of a cluster that is there: with the place that it has from before, else with one
+    /// that it asks these managers for.
     Join(Vec<ManagerPeer>),
 }
 
@@ -129,7 +131,8 @@ pub enum ManagerError {
 }
 
 impl ManagerError {
-    /// Whether the disk has lost or changed something, so that only a new log helps. See [`Newcomer::give_up_log`].
+    /// Whether the disk has lost or changed something, so that only a new log helps. See
+    /// [`Newcomer::give_up_log`].
     pub const fn is_damage(&self) -> bool {
         match self {
             Self::Record(err) => matches!(err, RecordError::Decode { .. }),
@@ -224,8 +227,8 @@ async fn new_place(
     place::ask(connector, managers, options.advertise, place::PLACE_WAIT_MAX).await
 }
 
-/// The last step before a member serves. Its record is written after its log, so a crash before that founds no cluster,
-/// and a record without a log is damage.
+/// The last step before a member serves. Its record is written after its log, so a crash before
+/// that founds no cluster, and a record without a log is damage.
 async fn take_place(
     options: &ManagerOptions,
     raft: &RaftHandle,
@@ -242,8 +245,8 @@ async fn take_place(
     Ok(Joining::remove(&*options.disk, &options.data_dir)?)
 }
 
-/// A manager whose log can't be read is demoted and promoted to give it a new one. That may be over before it has had a
-/// worker's certificate, so it has to ask.
+/// A manager whose log can't be read is demoted and promoted to give it a new one. That may be over
+/// before it has had a worker's certificate, so it has to ask.
 async fn has_another_place(options: &ManagerOptions, own: RaftNodeId) -> bool {
     let Start::Join(managers) = &options.start else { return false };
     let view = place::look_up(&*options.connector, managers, options.node_id, Duration::ZERO);
@@ -372,8 +375,8 @@ impl ManagerHandle {
         self.parts.raft.sync_stats()
     }
 
-    /// Waits until this manager has stopped in a way that a new start can mend, and returns the reason. After any other
-    /// disk failure the content is unknown, and the manager stays stopped.
+    /// Waits until this manager has stopped in a way that a new start can mend, and returns the
+    /// reason. After any other disk failure the content is unknown, and the manager stays stopped.
     pub async fn stopped_for_restart(&self) -> (Restart, String) {
         let mut leadership = self.parts.context.consensus.leadership();
         let stopped = leadership.wait_for(|now| matches!(now, Leadership::Stopped { .. }));
@@ -392,13 +395,14 @@ impl ManagerHandle {
         crate::role_manager::manager_peers(&self.store().view())
     }
 
-    /// Passes on the node's own list of managers. A new or lagging member of Raft learns its peers from them.
+    /// Passes on the node's own list of managers. A new or lagging member of Raft learns its peers
+    /// from them.
     pub fn know_managers(&self, managers: Vec<ManagerPeer>) {
         self.parts.raft.roster().set_listed(managers);
     }
 
-    /// A new certificate for this manager out of its own store: for when its old one has expired and no manager can be
-    /// asked for another one.
+    /// A new certificate for this manager out of its own store: for when its old one has expired
+    /// and no manager can be asked for another one.
     ///
     /// # Errors
     /// The store does not know the key as a manager's, or holds no cluster yet.
@@ -419,7 +423,8 @@ impl ManagerHandle {
         })
     }
 
-    /// The state after every entry that this manager has, committed or not. It also answers after a shutdown.
+    /// The state after every entry that this manager has, committed or not. It also answers after a
+    /// shutdown.
     ///
     /// # Errors
     /// [`RecoveryError::Log`].
@@ -427,7 +432,8 @@ impl ManagerHandle {
         self.parts.raft.newest_state().map_err(|err| RecoveryError::Log { reason: err.to_string() })
     }
 
-    /// Hands leadership over if this manager leads, ends every loop and session, and closes the log.
+    /// Hands leadership over if this manager leads, ends every loop and session, and closes the
+    /// log.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let parts = &self.parts;
@@ -470,9 +476,10 @@ impl ManagerHandle {
         parts.tasks.spawn(async move { handle.membership().announce().await }.boxed());
     }
 
-    /// Returns once the cluster reports a different place in Raft for this node than this manager uses: the node was
-    /// demoted and promoted again while it was away, and its old place is unowned. No peer contacts such a manager and
-    /// its idea of the leader is stale, so it keeps asking until it gets one answer.
+    /// Returns once the cluster reports a different place in Raft for this node than this manager
+    /// uses: the node was demoted and promoted again while it was away, and its old place is
+    /// unowned. No peer contacts such a manager and its idea of the leader is stale, so it keeps
+    /// asking until it gets one answer.
     pub async fn superseded(&self, managers: impl Fn() -> Vec<ManagerPeer>) {
         self.membership().superseded(managers).await;
     }

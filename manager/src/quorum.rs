@@ -11,8 +11,8 @@ use std::time::Duration;
 /// How long a manager has to answer a probe.
 const PROBE_WAIT_MAX: Duration = Duration::from_millis(1_500);
 
-/// The voters among `members`, with [`Member::reachable`] as seen from the node `own` now. Raft can't tell: without
-/// a leader, no member keeps track of the others.
+/// The voters among `members`, with [`Member::reachable`] as seen from the node `own` now. Raft
+/// can't tell: without a leader, no member keeps track of the others.
 pub(crate) async fn probe(
     connector: &dyn Connector,
     members: Vec<Member>,

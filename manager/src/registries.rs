@@ -6,8 +6,8 @@ use shoal_model::reference::Reference;
 use shoal_model::rpc::RpcError;
 use shoal_model::spec::Platform;
 
-/// Looks up images with the node's settings for registries. `auth` is [`shoal_model::ServiceSpec::registry_auth`]. The
-/// messages of errors are shown to all users.
+/// Looks up images with the node's settings for registries. `auth` is
+/// [`shoal_model::ServiceSpec::registry_auth`]. The messages of errors are shown to all users.
 #[async_trait]
 pub trait Registries: Send + Sync {
     /// The digest that the tag of `name` has in its registry.
@@ -26,14 +26,15 @@ pub trait Registries: Send + Sync {
         auth: Option<&str>,
     ) -> Result<Vec<Platform>, RpcError>;
 
-    /// Confirms that a registry on the internet gives the image that `name` pins to `auth`. Nothing that the cluster has
-    /// counts.
+    /// Confirms that a registry on the internet gives the image that `name` pins to `auth`. Nothing
+    /// that the cluster has counts.
     ///
     /// # Errors
     /// It does not, or its address is not public.
     async fn confirm_public(&self, name: &Reference, auth: Option<&str>) -> Result<(), RpcError>;
 
-    /// Confirms that the digest of `name` is of an image of that repository, in the cluster or in any registry.
+    /// Confirms that the digest of `name` is of an image of that repository, in the cluster or in
+    /// any registry.
     ///
     /// # Errors
     /// Neither has it there.

@@ -41,7 +41,8 @@ pub(crate) fn after_use(cluster: &Cluster, used: &SingleUseToken) -> Cluster {
     cluster
 }
 
-/// The role's standing secret is part of the digest, so whatever rotates it also revokes these tokens.
+/// The role's standing secret is part of the digest, so whatever rotates it also revokes these
+/// tokens.
 fn digest(cluster: &Cluster, role: NodeRole, secret: &Redacted<String>) -> [u8; 32] {
     let standing = match role {
         NodeRole::Worker => &cluster.worker_secret,

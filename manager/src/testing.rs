@@ -54,7 +54,8 @@ impl IdSource for CountingIds {
     }
 }
 
-/// A consensus of one member in memory: proposals are applied at once. Failures are given in advance.
+/// A consensus of one member in memory: proposals are applied at once. Failures are given in
+/// advance.
 pub(crate) struct LocalConsensus {
     store: Store,
     clock: Arc<dyn WallClock>,

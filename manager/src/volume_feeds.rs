@@ -69,8 +69,8 @@ impl VolumeFeeds {
         Some(feed)
     }
 
-    /// Replaces the reports of the feed's node, unless that has a newer feed. `None` closes the feed: a node's reports
-    /// count only while it is connected and can still correct them.
+    /// Replaces the reports of the feed's node, unless that has a newer feed. `None` closes the
+    /// feed: a node's reports count only while it is connected and can still correct them.
     pub(crate) fn report(&self, feed: &Arc<Feed>, reports: Option<Arc<NodeReports>>) {
         let mut guard = self.term();
         let Some(term) = guard.as_mut() else { return };

@@ -27,13 +27,16 @@ pub struct ReceiverSpec {
     /// Signs the requests. Empty in lists.
     pub key: Redacted<Vec<u8>>,
     pub form: Form,
-    /// What messages call this cluster. `None`: "Shoal" in titles, and the beginning of its id in fields for programs.
+    /// What messages call this cluster. `None`: "Shoal" in titles, and the beginning of its id in
+    /// fields for programs.
     pub cluster: Option<String>,
     /// Conditions below this severity are not sent.
     pub severity: Severity,
-    /// How long a change must last before it is sent. For [`Form::Heartbeat`], the time between two requests.
+    /// How long a change must last before it is sent. For [`Form::Heartbeat`], the time between two
+    /// requests.
     pub period: Duration,
-    /// Whether alerts have the [quotes](Condition::quote) of their conditions, which may hold passwords.
+    /// Whether alerts have the [quotes](Condition::quote) of their conditions, which may hold
+    /// passwords.
     #[serde(default, with = "Setting::<9, 121>")]
     pub gets_quotes: bool,
 }
@@ -50,14 +53,16 @@ pub enum Form {
     Heartbeat,
 }
 
-/// What a receiver knows, and the messages on their way there. For serde it keeps the names that the frozen formats list.
+/// What a receiver knows, and the messages on their way there. For serde it keeps the names that
+/// the frozen formats list.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename = "Ledger")]
 pub struct Outbox {
     /// The conditions that the receiver believes to be active once it has taken all of `queue`.
     #[serde(rename = "told")]
     pub announced: Vec<Condition>,
-    /// Oldest first. A message is stored before it is sent, and removed once the receiver has taken it.
+    /// Oldest first. A message is stored before it is sent, and removed once the receiver has taken
+    /// it.
     pub queue: Vec<Message>,
     /// When the receiver last took a message.
     pub delivered_at: Option<Timestamp>,
@@ -70,7 +75,8 @@ pub struct Outbox {
 pub struct Trouble {
     /// The first failure of this row.
     pub since: Timestamp,
-    /// The last failure, for people. It holds neither the URL's path nor anything that the server has said.
+    /// The last failure, for people. It holds neither the URL's path nor anything that the server
+    /// has said.
     pub message: String,
 }
 
@@ -119,7 +125,8 @@ pub struct Silence {
 pub struct SilenceSpec {
     /// `None`: every kind.
     pub kind: Option<ConditionKind>,
-    /// The name of the subject or of its stack. A `*` at the end stands for any text. `None`: every subject.
+    /// The name of the subject or of its stack. A `*` at the end stands for any text. `None`: every
+    /// subject.
     pub subject: Option<String>,
     pub comment: String,
 }

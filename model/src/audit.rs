@@ -1,5 +1,5 @@
-//! The settings of the audit log. The records themselves are in files on each manager, and never in the store.
-//! See `docs/reference/audit.md`.
+//! The settings of the audit log. The records themselves are in files on each manager, and never in
+//! the store. See `docs/reference/audit.md`.
 
 use crate::id::ReceiverId;
 use crate::redacted::Redacted;
@@ -10,10 +10,12 @@ use std::collections::BTreeMap;
 /// What the cluster stores about its audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditSettings {
-    /// An admin's choice. Without one, managers record while the cluster has a user, an open port or a receiver.
+    /// An admin's choice. Without one, managers record while the cluster has a user, an open port
+    /// or a receiver.
     pub recording: Option<bool>,
     pub receivers: Vec<AuditReceiver>,
-    /// The nodes that have records, each with its trouble. A demoted manager stays here for as long as it is a node.
+    /// The nodes that have records, each with its trouble. A demoted manager stays here for as long
+    /// as it is a node.
     pub keepers: BTreeMap<NodeId, Option<AuditTrouble>>,
 }
 
@@ -34,7 +36,8 @@ pub enum Destination {
     Syslog { address: String },
 }
 
-/// What keeps a manager from recording or sending. It has no text of any error, so that everybody may see it.
+/// What keeps a manager from recording or sending. It has no text of any error, so that everybody
+/// may see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditTrouble {
     pub since: Timestamp,

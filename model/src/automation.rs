@@ -1,4 +1,5 @@
-//! What the leader changes in a service by itself: the number of its replicas, and the digest of its image.
+//! What the leader changes in a service by itself: the number of its replicas, and the digest of
+//! its image.
 //!
 //! None of the settings is part of a task's spec, so a change of them replaces no task. See
 //! docs/reference/automation.md.
@@ -127,7 +128,8 @@ impl ServiceSpec {
         matches!(self.mode, ServiceMode::Replicated { replicas: 0 })
     }
 
-    /// The number of replicas, if the autoscaler chooses it. A service that was scaled to zero stays stopped.
+    /// The number of replicas, if the autoscaler chooses it. A service that was scaled to zero
+    /// stays stopped.
     pub fn autoscaled_replicas(&self) -> Option<u64> {
         match self.mode {
             ServiceMode::Replicated { replicas } if replicas > 0 => {
@@ -137,7 +139,8 @@ impl ServiceSpec {
         }
     }
 
-    /// Gives a user's spec the count that the autoscaler has chosen for the spec `before`, within the new range.
+    /// Gives a user's spec the count that the autoscaler has chosen for the spec `before`, within
+    /// the new range.
     pub fn keep_autoscaled_replicas(&mut self, before: Option<&Self>) {
         if let Some((range, asked)) = self.autoscale.zip(self.autoscaled_replicas()) {
             let kept = before.and_then(Self::autoscaled_replicas).unwrap_or(asked);
@@ -145,8 +148,8 @@ impl ServiceSpec {
         }
     }
 
-    /// The first mount with data that belongs to one task or one node. A new replica would start without that data,
-    /// and a removed one would take its share out of service.
+    /// The first mount with data that belongs to one task or one node. A new replica would start
+    /// without that data, and a removed one would take its share out of service.
     pub fn local_data(&self) -> Option<&Mount> {
         self.task.container.mounts.iter().find(|mount| match &mount.kind {
             MountKind::Volume { name, .. } => {

@@ -3,14 +3,15 @@
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The range and the targets of an autoscaled service. The count itself stays in [`crate::ServiceSpec::mode`].
+/// The range and the targets of an autoscaled service. The count itself stays in
+/// [`crate::ServiceSpec::mode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Autoscale {
     /// At least 1.
     pub min: u64,
     pub max: u64,
-    /// The mean use to aim for, as a share of a task's limit, or else of its reservation, or else of one CPU. Without
-    /// any target, this one has its default.
+    /// The mean use to aim for, as a share of a task's limit, or else of its reservation, or else
+    /// of one CPU. Without any target, this one has its default.
     pub cpu_percent: Option<u8>,
     /// The same for memory, which needs a limit or a reservation.
     pub memory_percent: Option<u8>,
@@ -21,7 +22,8 @@ pub struct Autoscale {
 }
 
 impl Autoscale {
-    /// The count in the range that is closest to `replicas`. Unlike `clamp`, it accepts a range that is not valid.
+    /// The count in the range that is closest to `replicas`. Unlike `clamp`, it accepts a range
+    /// that is not valid.
     pub fn nearest(&self, replicas: u64) -> u64 {
         replicas.max(self.min).min(self.max)
     }
@@ -36,7 +38,8 @@ impl Autoscale {
         Duration::from_millis(self.down_delay_ms.unwrap_or(300_000))
     }
 
-    /// How long a task must have served before its use counts, because many programs are busy while they start.
+    /// How long a task must have served before its use counts, because many programs are busy while
+    /// they start.
     pub fn warm_up(&self) -> Duration {
         Duration::from_millis(self.warm_up_ms.unwrap_or(30_000))
     }

@@ -1,4 +1,5 @@
-//! The certificates of routes, and the authorities that they come from. See `docs/reference/certificates.md`.
+//! The certificates of routes, and the authorities that they come from. See
+//! `docs/reference/certificates.md`.
 
 use crate::cluster::RootCa;
 use crate::codec::Added;
@@ -9,10 +10,12 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// A secret with this label holds a certificate chain and its key, which routes use for the names that it covers.
+/// A secret with this label holds a certificate chain and its key, which routes use for the names
+/// that it covers.
 pub const SECRET_LABEL: &str = "shoal.certificate";
 
-/// The top-level domains that no public authority certifies, and the only ones that the local authority can.
+/// The top-level domains that no public authority certifies, and the only ones that the local
+/// authority can.
 pub const PRIVATE_DOMAINS: [&str; 3] = ["localhost", "internal", "test"];
 
 /// The directory of Let's Encrypt.
@@ -42,18 +45,21 @@ pub struct Certificate {
     pub issued: Option<Issued>,
     /// The order that is under way. A new leader continues it.
     pub order: Option<Order>,
-    /// The orders since a certificate last lived out a good part of its life. Each is counted before it is sent.
+    /// The orders since a certificate last lived out a good part of its life. Each is counted
+    /// before it is sent.
     pub orders: u32,
     pub ordered_at: Timestamp,
     pub trouble: Option<Trouble>,
-    /// Since when no route needs it. It is kept for a route that returns, but neither renewed nor sent to nodes.
+    /// Since when no route needs it. It is kept for a route that returns, but neither renewed nor
+    /// sent to nodes.
     pub unused_since: Option<Timestamp>,
-    /// DER of this host's certificates whose keys somebody else may have, oldest first and at most [`EXPOSED_MAX`].
-    /// Each stays here until it has a successor and, if an ACME authority has issued it, is revoked.
+    /// DER of this host's certificates whose keys somebody else may have, oldest first and at most
+    /// [`EXPOSED_MAX`]. Each stays here until it has a successor and, if an ACME authority has
+    /// issued it, is revoked.
     #[serde(default, with = "Added::<9, 122>")]
     pub exposed: Vec<Vec<u8>>,
-    /// The ordered certificates that were served before `issued`, oldest first and fewer than [`EXPOSED_MAX`]. Their keys
-    /// are good until they expire, so a rotation revokes them too.
+    /// The ordered certificates that were served before `issued`, oldest first and fewer than
+    /// [`EXPOSED_MAX`]. Their keys are good until they expire, so a rotation revokes them too.
     #[serde(default, with = "Added::<9, 160>")]
     pub superseded: Vec<Superseded>,
     /// The authority has refused for good to revoke one of the certificates of the last rotation.
@@ -64,8 +70,8 @@ pub struct Certificate {
     pub temporary: Option<Temporary>,
 }
 
-/// A certificate that is signed by its own key. It proves nothing, but a CDN that insists on HTTPS needs a handshake to
-/// pass the authority's challenge on.
+/// A certificate that is signed by its own key. It proves nothing, but a CDN that insists on HTTPS
+/// needs a handshake to pass the authority's challenge on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Temporary {
     pub der: Vec<u8>,
@@ -117,7 +123,8 @@ pub enum CertificateSource {
     Local,
     /// The secret with this name.
     Secret(String),
-    /// A copy of what is ordered for the wildcard with this name. It is not used below [`level::V0_2`].
+    /// A copy of what is ordered for the wildcard with this name. It is not used below
+    /// [`level::V0_2`].
     Wildcard(String),
 }
 
@@ -160,16 +167,19 @@ pub enum Challenge {
 /// Why a host has no certificate, or no new one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// The cause and the way out, for people. It quotes authorities and hooks, so readers don't get it.
+    /// The cause and the way out, for people. It quotes authorities and hooks, so readers don't get
+    /// it.
     pub message: String,
     /// The first failure of this row, and the last one that was recorded.
     pub since: Timestamp,
     pub last_at: Timestamp,
-    /// No leader asks the authority before this time. `None` while the leader keeps checking by itself.
+    /// No leader asks the authority before this time. `None` while the leader keeps checking by
+    /// itself.
     pub retry_at: Option<Timestamp>,
 }
 
-/// The one object with the settings of certificates and the cluster's standing with their authorities.
+/// The one object with the settings of certificates and the cluster's standing with their
+/// authorities.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Issuers {
     pub meta: Meta,
@@ -214,7 +224,8 @@ pub struct DnsSettings {
     pub is_for_all: bool,
 }
 
-/// Who writes records in the user's zones: those of DNS-01 and, unless it is a hook, those of the routes' names.
+/// Who writes records in the user's zones: those of DNS-01 and, unless it is a hook, those of the
+/// routes' names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DnsProvider {
     /// RFC 2136, at `HOST:PORT`, with a TSIG key in Base64.
@@ -325,7 +336,8 @@ impl Certificate {
         self.problem_and_quote(now).map(|(words, quote)| with_quote(&words, quote.reveal()))
     }
 
-    /// The two parts of [`Self::problem`]: Shoal's own words, and those that come from an authority or a hook.
+    /// The two parts of [`Self::problem`]: Shoal's own words, and those that come from an authority
+    /// or a hook.
     pub fn problem_and_quote(&self, now: Timestamp) -> Option<(String, Quote)> {
         let name = &self.name;
         let state = match &self.issued {

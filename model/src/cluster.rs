@@ -26,8 +26,8 @@ pub struct ClusterSpec {
     pub snapshot_interval_entries: u64,
     /// How often a node sends a heartbeat, in milliseconds.
     pub heartbeat_period_ms: u64,
-    /// For this long after its last heartbeat a node counts as following the network state, so a task that is to stop
-    /// waits for the node to take it out of rotation. In milliseconds.
+    /// For this long after its last heartbeat a node counts as following the network state, so a
+    /// task that is to stop waits for the node to take it out of rotation. In milliseconds.
     pub lease_ms: u64,
     /// Silence after which a node is down and its tasks are replaced, in milliseconds.
     pub down_limit_ms: u64,
@@ -37,7 +37,8 @@ pub struct ClusterSpec {
     pub address_pools: Vec<Ipv4Net>,
     /// Prefix length of a subnet that is taken from a pool.
     pub subnet_prefix_len: u8,
-    /// Where the nodes' addresses in the mesh are taken from; between /8 and /24. Set when the cluster is made.
+    /// Where the nodes' addresses in the mesh are taken from; between /8 and /24. Set when the
+    /// cluster is made.
     pub mesh_pool: Ipv4Net,
     /// Seconds after which a node changes its WireGuard key; at least 3600.
     pub key_rotation_s: u64,
@@ -69,7 +70,8 @@ pub struct ClusterSpec {
     pub traefik: TraefikSettings,
 }
 
-/// Whether tasks reach the metadata service of their node's cloud, which often holds the machine's credentials.
+/// Whether tasks reach the metadata service of their node's cloud, which often holds the machine's
+/// credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CloudMetadata {
     /// Only tasks that [ask for it](crate::spec::ContainerSpec::cloud_metadata) do.
@@ -79,7 +81,8 @@ pub enum CloudMetadata {
 }
 
 impl ClusterSpec {
-    /// How long after its node's last answered heartbeat a task with `--on-partition stop` is killed.
+    /// How long after its node's last answered heartbeat a task with `--on-partition stop` is
+    /// killed.
     pub fn fence_timeout(&self) -> Duration {
         let default = fence::TIMEOUT_DEFAULT.max(Duration::from_millis(self.lease_ms) * 2);
         self.fence_timeout_ms.map_or(default, Duration::from_millis)
@@ -100,7 +103,8 @@ impl ClusterSpec {
 /// The largest [`Cluster::slowdown`].
 pub const SLOWDOWN_MAX: u32 = 16;
 
-/// The times by which nodes are judged. They grow together, so that the rules between them hold at every size.
+/// The times by which nodes are judged. They grow together, so that the rules between them hold at
+/// every size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeats {
     /// See [`ClusterSpec::heartbeat_period_ms`].
@@ -127,7 +131,8 @@ pub struct ExternalCa {
 pub struct RaftTicks {
     /// About how long a leader may be silent before it is replaced, in steps of 50 ms.
     pub election: u32,
-    /// The time between two heartbeats of the leader, in steps of 100 ms. It is cut to a fifth of the election's time.
+    /// The time between two heartbeats of the leader, in steps of 100 ms. It is cut to a fifth of
+    /// the election's time.
     pub heartbeat: u32,
 }
 
@@ -138,7 +143,8 @@ impl Default for RaftTicks {
 }
 
 impl RaftTicks {
-    /// The field that is wrong, and the rule. The bounds let managers with the old and the new ticks keep a leader.
+    /// The field that is wrong, and the rule. The bounds let managers with the old and the new
+    /// ticks keep a leader.
     pub fn objection(self) -> Option<(&'static str, &'static str)> {
         if !(1..=4).contains(&self.heartbeat) {
             return Some(("Raft.HeartbeatTick", "must be between 1 and 4"));
@@ -214,16 +220,19 @@ impl RootCa {
     }
 }
 
-/// The settings of the access port. They stay when it is closed, so that all logins work again once it is opened.
+/// The settings of the access port. They stay when it is closed, so that all logins work again once
+/// it is opened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessPort {
     pub is_open: bool,
     /// The TCP port on every manager.
     pub number: u16,
-    /// The name for browsers. It gets a certificate like the host of a route, and no route may have it.
+    /// The name for browsers. It gets a certificate like the host of a route, and no route may have
+    /// it.
     pub name: Option<crate::route::Host>,
-    /// Signs the certificates that the managers show to Shoal's and Docker's clients, and nothing else. It is not the
-    /// authority of the nodes, so a rotation of that leaves all logins as they are.
+    /// Signs the certificates that the managers show to Shoal's and Docker's clients, and nothing
+    /// else. It is not the authority of the nodes, so a rotation of that leaves all logins as they
+    /// are.
     pub root: RootCa,
 }
 
@@ -236,8 +245,8 @@ impl AccessPort {
     }
 }
 
-/// A change of the certificate authority. A step ends when every node has reported its [`Trust`], so any two nodes
-/// accept each other at all times.
+/// A change of the certificate authority. A step ends when every node has reported its [`Trust`],
+/// so any two nodes accept each other at all times.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootRotation {
     /// Nodes learn to trust this next authority. It signs nothing yet.
@@ -308,12 +317,14 @@ pub struct Cluster {
     /// The key that managers seal their own keys with.
     pub unlock_key: Option<UnlockKey>,
     pub root_rotation: Option<RootRotation>,
-    /// Replaces `unlock_key` once a user has received it. Until then a crash would leave a key that nobody knows.
+    /// Replaces `unlock_key` once a user has received it. Until then a crash would leave a key that
+    /// nobody knows.
     pub next_unlock_key: Option<UnlockKey>,
-    /// The version before that happened. Updates may still name it: to a client, reading a key changes nothing.
+    /// The version before that happened. Updates may still name it: to a client, reading a key
+    /// changes nothing.
     pub version_before_key: Option<crate::Version>,
-    /// Demoted managers that can still sign certificates, because no rotation of the root has shut them out. The newest
-    /// 64 are kept.
+    /// Demoted managers that can still sign certificates, because no rotation of the root has shut
+    /// them out. The newest 64 are kept.
     pub former_managers: Vec<FormerManager>,
     /// The newest 64, oldest first.
     pub single_use_tokens: Vec<SingleUseToken>,
@@ -321,11 +332,12 @@ pub struct Cluster {
     pub backups: Backups,
     #[serde(default, with = "Added::<9, 31>")]
     pub rehearsals: StateRehearsals,
-    /// Empty in every answer of the leader, because it has the receivers' keys. Each manager reads its own copy.
+    /// Empty in every answer of the leader, because it has the receivers' keys. Each manager reads
+    /// its own copy.
     #[serde(default, with = "Setting::<9, 740>")]
     pub audit: crate::audit::AuditSettings,
-    /// The factor by which the cluster's size stretches its [`Heartbeats`]: a power of two up to [`SLOWDOWN_MAX`]. The
-    /// leader chooses it.
+    /// The factor by which the cluster's size stretches its [`Heartbeats`]: a power of two up to
+    /// [`SLOWDOWN_MAX`]. The leader chooses it.
     pub slowdown: u32,
     /// `None` until an admin first opens the port.
     #[serde(default, with = "Setting::<9, 680>")]
@@ -335,13 +347,15 @@ pub struct Cluster {
 /// Maximum length of [`Cluster::former_managers`].
 const FORMER_MANAGERS_MAX: usize = 64;
 
-/// A node that has had a manager's certificate, and probably a copy of the store with the root's key.
+/// A node that has had a manager's certificate, and probably a copy of the store with the root's
+/// key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerManager {
     pub node_id: NodeId,
     /// The node's name when it was demoted. The node may have been removed since.
     pub name: String,
-    /// Whether the node had left Raft when the current [`RootRotation`] began, and so lacks the next root's key.
+    /// Whether the node had left Raft when the current [`RootRotation`] began, and so lacks the
+    /// next root's key.
     pub is_being_shut_out: bool,
 }
 
@@ -406,7 +420,8 @@ impl Cluster {
 
     /// Changes [`Self::slowdown`].
     pub fn set_slowdown(&mut self, slowdown: u32, now: Timestamp) {
-        // A large cluster may be slow to apply this, and its leader grants the longer leases until then.
+        // A large cluster may be slow to apply this, and its leader grants the longer leases until
+        // then.
         let applied_by = now.plus(self.heartbeats().fence_timeout);
         self.remember_fence(self.spec.heartbeats(slowdown), now, applied_by);
         self.slowdown = slowdown;

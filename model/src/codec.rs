@@ -1,8 +1,8 @@
 //! The one codec: bincode 2, and tagged sections for fields that were added later.
 //!
-//! Bytes are `11 | value`, or `12 | sections | value` if an added field differs from its default. The positions in a
-//! value never change: an enum gains variants at its end, and a struct gains fields as [`Added`] or [`Setting`]. See
-//! docs/explanations/formats.md.
+//! Bytes are `11 | value`, or `12 | sections | value` if an added field differs from its default.
+//! The positions in a value never change: an enum gains variants at its end, and a struct gains
+//! fields as [`Added`] or [`Setting`]. See docs/explanations/formats.md.
 
 mod added;
 mod bytes;
@@ -77,11 +77,12 @@ fn insert_sections(pass: Pass, start: usize, out: &mut Vec<u8>) -> Result<(), Co
     Ok(())
 }
 
-/// Decodes one value that fills `bytes` exactly. Missing added fields get their defaults, and unknown ones are ignored.
+/// Decodes one value that fills `bytes` exactly. Missing added fields get their defaults, and
+/// unknown ones are ignored.
 ///
 /// # Errors
-/// Every [`CodecError`] but `Encode`; hostile bytes never panic. They can become a value of many times their size: see
-/// [`decode_within`].
+/// Every [`CodecError`] but `Encode`; hostile bytes never panic. They can become a value of many
+/// times their size: see [`decode_within`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (sections, body) = split_sections(bytes)?;
     let interrupted = Pass::begin(sections, u32::MAX);
@@ -92,7 +93,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     Ok(value)
 }
 
-/// As [`decode`], for a sender that is not trusted. Also returns an estimate of the value's memory, in bytes.
+/// As [`decode`], for a sender that is not trusted. Also returns an estimate of the value's memory,
+/// in bytes.
 ///
 /// # Errors
 /// As [`decode`], and [`CodecError::Decode`] as soon as the estimate exceeds `room`.

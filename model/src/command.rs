@@ -24,13 +24,14 @@ pub struct Command {
     pub actions: Vec<StoreAction>,
 }
 
-/// A change of the store. New kinds are appended; their feature level is [`StoreAction::feature_level`].
+/// A change of the store. New kinds are appended; their feature level is
+/// [`StoreAction::feature_level`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreAction {
     /// Makes an object; refused if its key or name is taken.
     Create(Object),
-    /// Replaces an object; `meta.version` inside is the version that it was computed from, and any other in the
-    /// store refuses the entry as stale.
+    /// Replaces an object; `meta.version` inside is the version that it was computed from, and any
+    /// other in the store refuses the entry as stale.
     Update(Object),
     /// Deletes an object; with a version, only that one.
     Remove {
@@ -38,7 +39,8 @@ pub enum StoreAction {
         /// The version that the decision was made on.
         version: Option<Version>,
     },
-    /// Binds a task to a node. Refused when the task has changed, or the node no longer takes tasks.
+    /// Binds a task to a node. Refused when the task has changed, or the node no longer takes
+    /// tasks.
     Assign {
         /// The task, which must be `PENDING`.
         task_id: TaskId,
@@ -47,12 +49,14 @@ pub enum StoreAction {
         node_id: NodeId,
         /// Ids for volumes that do not exist yet on that node, by name.
         new_volumes: Vec<(VolumeId, String)>,
-        /// The task's addresses, each within a lease of the node. The action is refused if one is in use.
+        /// The task's addresses, each within a lease of the node. The action is refused if one is
+        /// in use.
         endpoints: Vec<Endpoint>,
     },
     /// Moves the desired state of a task forward; a move back is ignored.
     SetDesired { task_id: TaskId, desired: TaskState },
-    /// A status reported by an agent. An older state than the stored one, and an unknown task, are ignored.
+    /// A status reported by an agent. An older state than the stored one, and an unknown task, are
+    /// ignored.
     SetTaskStatus { task_id: TaskId, status: Box<TaskStatus> },
     /// Liveness of a node; an unknown node is ignored.
     SetNodeStatus {
@@ -153,8 +157,8 @@ pub enum Rejection {
     /// The join token expired or was used up in the meantime.
     #[error("the join token is used up")]
     TokenUsedUp,
-    /// The change contradicts a rule of the store: a state that goes back, an object that is in use, a value over its
-    /// bound.
+    /// The change contradicts a rule of the store: a state that goes back, an object that is in
+    /// use, a value over its bound.
     #[error("`{key:?}` can't be changed like this: {reason}")]
     Invalid { key: ObjectKey, reason: String },
 }

@@ -1,7 +1,9 @@
-//! Conditions: the one notion of what is wrong. docs/reference/conditions.md has the rule of each kind.
+//! Conditions: the one notion of what is wrong. docs/reference/conditions.md has the rule of each
+//! kind.
 //!
-//! The leader keeps one object in the store for each condition that lasts, so every manager has the list, and a start
-//! survives a change of leader. Those that no leader can know of are made by the node that has them.
+//! The leader keeps one object in the store for each condition that lasts, so every manager has the
+//! list, and a start survives a change of leader. Those that no leader can know of are made by the
+//! node that has them.
 
 use crate::codec::Added;
 use crate::error::{printable, printable_bytes};
@@ -37,9 +39,11 @@ pub struct Condition {
     pub severity: Severity,
     /// When it began. It never changes, so with [`Self::key`] it identifies one occurrence.
     pub since: Timestamp,
-    /// Read through [`Self::reason`]. If `quote` is `None`, it has the form of 0.1.0, and ends with the quote.
+    /// Read through [`Self::reason`]. If `quote` is `None`, it has the form of 0.1.0, and ends with
+    /// the quote.
     reason: String,
-    /// The command that helps. It only looks, or repeats something that has failed; it never destroys.
+    /// The command that helps. It only looks, or repeats something that has failed; it never
+    /// destroys.
     pub command: String,
     /// Read through [`Self::quote`]. `None` in what was stored below feature level 9.
     #[serde(default, with = "Added::<9, 120>")]
@@ -204,7 +208,8 @@ kinds! {
     SecondWriter = "second_writer",
     /// A router of Traefik's labels opens no route, or closes a part of the service's routes.
     RouteClosed = "route_closed",
-    /// The cluster has read Traefik's labels since 0.1.0, and nobody has answered the list of what they open.
+    /// The cluster has read Traefik's labels since 0.1.0, and nobody has answered the list of what
+    /// they open.
     RoutesUnreviewed = "routes_unreviewed",
     /// A route of a service, or its canary, fails a large share of its requests.
     RouteFailing = "route_failing",
@@ -212,7 +217,8 @@ kinds! {
     RouteUnanswered = "route_unanswered",
     /// Visitors can't reach port 80 or 443 of an ingress node, or there is no such node.
     RoutePortsClosed = "route_ports_closed",
-    /// A floating address has no node that serves it, its provider does not assign it, or another machine answers for it.
+    /// A floating address has no node that serves it, its provider does not assign it, or another
+    /// machine answers for it.
     FloatingAddressFailing = "floating_address_failing",
     /// A name of the routes has DNS records that are not the cluster's.
     DnsNameTaken = "dns_name_taken",
@@ -220,14 +226,16 @@ kinds! {
     DnsRecordsFailing = "dns_records_failing",
     /// A manager can't write its audit records, or a receiver does not take them.
     AuditFailing = "audit_failing",
-    /// A manager has lately got a new Raft log in place of a damaged one, so its disk may be failing.
+    /// A manager has lately got a new Raft log in place of a damaged one, so its disk may be
+    /// failing.
     ManagerLogDamaged = "manager_log_damaged",
     /// A service needs a volume whose data is gone from its node.
     VolumeDataMissing = "volume_data_missing",
 }
 
 impl ConditionKind {
-    /// The feature level that brought this kind. Below it the kind is not stored, as an older manager could not read it.
+    /// The feature level that brought this kind. Below it the kind is not stored, as an older
+    /// manager could not read it.
     pub const fn feature_level(self) -> u32 {
         let last_of_baseline = Self::AutomationStalled;
         if self as u32 > last_of_baseline as u32 { level::V0_2 } else { level::BASELINE }
@@ -235,9 +243,11 @@ impl ConditionKind {
 }
 
 impl Condition {
-    /// A condition without a stack, with its texts cut to their bounds and free of control characters.
+    /// A condition without a stack, with its texts cut to their bounds and free of control
+    /// characters.
     ///
-    /// Everybody gets `reason`, so it has only Shoal's own words, names and numbers. See [`Self::quoting`].
+    /// Everybody gets `reason`, so it has only Shoal's own words, names and numbers. See
+    /// [`Self::quoting`].
     pub fn worded(
         kind: ConditionKind,
         subject: (Subject, &str),
@@ -359,7 +369,8 @@ impl Condition {
         Self { reason: self.reason().to_owned(), quote: Some(Quote::default()), ..self }
     }
 
-    /// The form in which a cluster with this feature level stores it. Below level 9 there is only one text.
+    /// The form in which a cluster with this feature level stores it. Below level 9 there is only
+    /// one text.
     #[must_use]
     pub fn for_level(mut self, feature_level: u32) -> Self {
         if feature_level < level::V0_3 {
@@ -376,12 +387,14 @@ impl Condition {
         }
     }
 
-    /// One line that names the subject, and holds no password. Nodes choose their own names, so it is still hostile text.
+    /// One line that names the subject, and holds no password. Nodes choose their own names, so it
+    /// is still hostile text.
     pub fn reason(&self) -> &str {
         self.texts().0
     }
 
-    /// What a task, a node or another program has said. It may hold a password, and is empty if there is nothing.
+    /// What a task, a node or another program has said. It may hold a password, and is empty if
+    /// there is nothing.
     pub fn quote(&self) -> Quote {
         Quote::new(self.texts().1)
     }
@@ -400,7 +413,8 @@ impl Condition {
         }
     }
 
-    /// The same text whenever this subject has this kind, such as `node_down/ID` or `quorum_lost/cluster`.
+    /// The same text whenever this subject has this kind, such as `node_down/ID` or
+    /// `quorum_lost/cluster`.
     pub fn key(&self) -> String {
         format!("{}/{}", self.kind, self.subject)
     }

@@ -1,7 +1,8 @@
 //! Signals, capabilities, sysctls and ulimits, as users write them.
 //!
-//! Managers and nodes both call these parsers, so a node never refuses a spelling that the managers accepted. Specs
-//! keep the user's text and are parsed again at every start: a parser must not become stricter.
+//! Managers and nodes both call these parsers, so a node never refuses a spelling that the managers
+//! accepted. Specs keep the user's text and are parsed again at every start: a parser must not
+//! become stricter.
 
 use crate::spec::Ulimit;
 use std::str::FromStr;

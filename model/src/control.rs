@@ -1,9 +1,10 @@
 //! The control API: a manager's interface for the nodes' Docker API and for other managers.
 //!
 //! One stream per request: the client sends one [`ControlRequest`], the server answers with frames
-//! `Result<ControlResponse, RpcError>`. Lists come as several `…s` frames, each with at most [`PAGE_ITEMS_MAX`]
-//! items, closed by [`ControlResponse::End`]; every other answer is one frame. Reads are linearizable. A manager that
-//! does not lead passes the request on to the leader with the caller's identity.
+//! `Result<ControlResponse, RpcError>`. Lists come as several `…s` frames, each with at most
+//! [`PAGE_ITEMS_MAX`] items, closed by [`ControlResponse::End`]; every other answer is one frame.
+//! Reads are linearizable. A manager that does not lead passes the request on to the leader with
+//! the caller's identity.
 
 mod builds;
 mod plan;
@@ -38,9 +39,9 @@ use crate::{CredentialId, Labels, NodeId, NodeRole, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// A request that a manager passes on to the leader. A recipient that does not lead answers
-/// [`crate::rpc::ErrorCode::NotLeader`]: a request makes one hop. No request holds another one, since hostile bytes
-/// would nest them until the reader's stack ends.
+/// A request that a manager passes on to the leader. A recipient that does not lead
+/// answers [`crate::rpc::ErrorCode::NotLeader`]: a request makes one hop. No request holds another
+/// one, since hostile bytes would nest them until the reader's stack ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardedRequest {
     /// The node that asked.
@@ -50,7 +51,8 @@ pub struct ForwardedRequest {
     /// An earlier attempt may have taken effect already.
     pub repeated: bool,
     pub request: ControlRequest,
-    /// What the user has logged in with. `None` is root, so a leader that can't read this must refuse the request.
+    /// What the user has logged in with. `None` is root, so a leader that can't read this must
+    /// refuse the request.
     #[serde(default, with = "Setting::<9, 610>")]
     pub credential: Option<CredentialId>,
 }
@@ -113,7 +115,8 @@ pub struct RenewRequest {
 /// The request of a node that leaves for good ([`crate::rpc::Method::Leave`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaveRequest {
-    /// The node's tasks are taken out of rotation, stopped within their grace period and replaced elsewhere.
+    /// The node's tasks are taken out of rotation, stopped within their grace period and replaced
+    /// elsewhere.
     Drain,
     /// Nothing of a task runs there any more.
     Gone,
@@ -133,11 +136,12 @@ pub struct RaftJoinResponse {
     pub members: Vec<(crate::RaftNodeId, NodeId, SocketAddr)>,
 }
 
-/// Asks to replace the caller's member of Raft by a new one, because its log is damaged or gone. The answer is empty, and
-/// a [`RaftJoinRequest`] then returns the new id.
+/// Asks to replace the caller's member of Raft by a new one, because its log is damaged or gone.
+/// The answer is empty, and a [`RaftJoinRequest`] then returns the new id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftRejoinRequest {
-    /// The id to give up. If the node has another one by now, nothing changes, so a repeated request does no harm.
+    /// The id to give up. If the node has another one by now, nothing changes, so a repeated
+    /// request does no harm.
     pub old: crate::RaftNodeId,
 }
 

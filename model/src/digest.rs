@@ -4,7 +4,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 use std::str::FromStr;
 
-/// Maximum bytes of a manifest, an index or an image configuration: the blobs that are read into memory.
+/// Maximum bytes of a manifest, an index or an image configuration: the blobs that are read into
+/// memory.
 pub const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 
 /// The hash function of a [`Digest`].

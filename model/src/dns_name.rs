@@ -1,8 +1,9 @@
 //! The names whose DNS records the leader keeps. See "DNS records" in `docs/reference/ingress.md`.
 //!
-//! The store, and not the zone, says which records are the cluster's: an address is [claimed](DnsName::claimed) before
-//! the provider is asked to add it. So a leader may die at any moment, the zone needs no records that mark others, and
-//! whatever a second cluster has written is as foreign as a user's record.
+//! The store, and not the zone, says which records are the cluster's: an address is
+//! [claimed](DnsName::claimed) before the provider is asked to add it. So a leader may die at any
+//! moment, the zone needs no records that mark others, and whatever a second cluster has written is
+//! as foreign as a user's record.
 
 use crate::certificate::covers;
 use crate::id::DnsNameId;
@@ -26,7 +27,8 @@ pub struct RecordSettings {
     pub keep: Duration,
     /// Floating addresses take the place of the nodes' addresses of their family.
     pub uses_floating: bool,
-    /// Names that are left to the user. A wildcard stands for itself, and for the names that it covers.
+    /// Names that are left to the user. A wildcard stands for itself, and for the names that it
+    /// covers.
     pub ignored: BTreeSet<Host>,
 }
 
@@ -77,12 +79,13 @@ pub struct DnsName {
     pub meta: Meta,
     /// As routes have it: `shop.example.com` or `*.example.com`.
     pub name: String,
-    /// The addresses whose records at this name are the cluster's, whether or not they exist now. No others are touched.
+    /// The addresses whose records at this name are the cluster's, whether or not they exist now.
+    /// No others are touched.
     pub claimed: BTreeSet<IpAddr>,
     /// Those of them that the name had after the last look or change.
     pub published: BTreeSet<IpAddr>,
-    /// The target of that look or change. `None` before the first one, and while a change is under way, so that a new
-    /// leader knows which names to look at.
+    /// The target of that look or change. `None` before the first one, and while a change is under
+    /// way, so that a new leader knows which names to look at.
     pub followed: Option<Target>,
     /// Until when resolvers may have a record that has been removed, or given another life.
     pub cached_until: BTreeMap<IpAddr, Timestamp>,

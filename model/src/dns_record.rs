@@ -1,4 +1,5 @@
-//! Records in the user's public zones, as the managers read and write them. They are neither stored nor sent.
+//! Records in the user's public zones, as the managers read and write them. They are neither stored
+//! nor sent.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -10,7 +11,8 @@ pub struct Record {
     pub data: RecordData,
     /// How long resolvers keep it, in whole seconds.
     pub ttl: Duration,
-    /// Cloudflare answers with its own addresses, and passes the requests on. Other providers ignore this.
+    /// Cloudflare answers with its own addresses, and passes the requests on. Other providers
+    /// ignore this.
     pub is_proxied: bool,
 }
 

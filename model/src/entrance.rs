@@ -1,7 +1,8 @@
-//! The entrance of a cluster: the ingress nodes that visitors should go to. See `docs/reference/ingress.md`.
+//! The entrance of a cluster: the ingress nodes that visitors should go to. See
+//! `docs/reference/ingress.md`.
 //!
-//! The leader checks the proxies and stores a [`NodeStanding`] for each ingress node. DNS records, floating addresses and the
-//! path for load balancers all follow [`Entrance::in_service_among`].
+//! The leader checks the proxies and stores a [`NodeStanding`] for each ingress node. DNS records,
+//! floating addresses and the path for load balancers all follow [`Entrance::in_service_among`].
 
 use crate::dns_name::{RecordChange, RecordSettings};
 use crate::floating::{FloatingAddress, FloatingView, Mover};
@@ -21,19 +22,21 @@ pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// The longest time for which one request keeps a node out of service.
 pub const HOLD_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// How long a node stays out of service after it may go, unless the request says otherwise or its daemon restarts.
+/// How long a node stays out of service after it may go, unless the request says otherwise or its
+/// daemon restarts.
 pub const HOLD_DEFAULT: Duration = Duration::from_secs(300);
 
-/// The one object with the settings of the entrance and the standing of each ingress node. A cluster that has never used
-/// any of this has none.
+/// The one object with the settings of the entrance and the standing of each ingress node. A
+/// cluster that has never used any of this has none.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Entrance {
     pub meta: Meta,
     pub settings: EntranceSettings,
-    /// The public addresses that the operator has confirmed: for each node at most one of each family. No two nodes have
-    /// the same.
+    /// The public addresses that the operator has confirmed: for each node at most one of each
+    /// family. No two nodes have the same.
     pub addresses: BTreeMap<NodeId, BTreeSet<IpAddr>>,
-    /// The nodes that run a proxy. It is empty while there is no route, and while nothing follows the set.
+    /// The nodes that run a proxy. It is empty while there is no route, and while nothing follows
+    /// the set.
     pub members: BTreeMap<NodeId, Member>,
     /// The nodes that were asked to leave.
     pub departures: BTreeMap<NodeId, Departure>,
@@ -43,7 +46,8 @@ pub struct Entrance {
 /// The user's settings for the entrance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntranceSettings {
-    /// The longest time that a reboot, an upgrade or a removal waits for visitors to move to other nodes.
+    /// The longest time that a reboot, an upgrade or a removal waits for visitors to move to other
+    /// nodes.
     pub leave_timeout: Duration,
     /// The time that a load balancer needs to notice a change of the answer at [`READY_PATH`].
     pub balancer_delay: Duration,
@@ -78,8 +82,8 @@ pub struct Member {
     pub is_balanced: bool,
 }
 
-/// How fit a node is for visitors, the fittest first. Only the nodes with the best standing are in service, so a node
-/// that should be spared still serves while there is no better one.
+/// How fit a node is for visitors, the fittest first. Only the nodes with the best standing are in
+/// service, so a node that should be spared still serves while there is no better one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum NodeStanding {
     Serving,
@@ -105,7 +109,8 @@ pub enum Fault {
     ProxyDown,
 }
 
-/// A request that a node stay out of service. It ends when the node's daemon has started anew, or at `until`.
+/// A request that a node stay out of service. It ends when the node's daemon has started anew, or
+/// at `until`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Departure {
     pub since: Timestamp,
@@ -118,17 +123,18 @@ impl Entrance {
         self.in_service_among(|_| true)
     }
 
-    /// The nodes that visitors should go to, if only the `eligible` ones can be used, such as those with a confirmed
-    /// IPv6 address.
+    /// The nodes that visitors should go to, if only the `eligible` ones can be used, such as those
+    /// with a confirmed IPv6 address.
     ///
-    /// An empty set means that none of them serves, or that the leader does not know yet. It must never be published:
-    /// whatever follows the set then stays as it is.
+    /// An empty set means that none of them serves, or that the leader does not know yet. It must
+    /// never be published: whatever follows the set then stays as it is.
     pub fn in_service_among(&self, eligible: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
         let usable = || {
             let members = self.members.iter();
             members.filter(|(id, member)| member.standing != NodeStanding::Failed && eligible(**id))
         };
-        // Of the nodes that leave, the last one stays. The others may have been switched off already.
+        // Of the nodes that leave, the last one stays. The others may have been switched off
+        // already.
         let rank = |member: &Member| {
             let began_to_leave = (member.standing == NodeStanding::Leaving).then_some(member.since);
             (member.standing, Reverse(began_to_leave))
@@ -143,7 +149,8 @@ impl Entrance {
     }
 }
 
-/// A user's change of the [`Entrance`]. Each names only what it changes, so two of them never undo each other.
+/// A user's change of the [`Entrance`]. Each names only what it changes, so two of them never undo
+/// each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntranceChange {
     /// Replaces the confirmed addresses of a node.
@@ -230,6 +237,7 @@ pub struct IngressNodeView {
     /// Set while it is drained or leaving.
     pub progress: Option<LeaveProgress>,
     pub departure: Option<Departure>,
-    /// It has returned from its last absence, and a load balancer has had the time to notice. The next node may leave.
+    /// It has returned from its last absence, and a load balancer has had the time to notice. The
+    /// next node may leave.
     pub is_settled: bool,
 }

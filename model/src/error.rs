@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 
-/// An error that has crossed the network or was stored. Only its message is left, and its bytes are those of a string.
+/// An error that has crossed the network or was stored. Only its message is left, and its bytes are
+/// those of a string.
 ///
 /// A function that fails on this node has an error type of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -42,13 +43,15 @@ pub fn chain(err: &dyn Error) -> String {
     text
 }
 
-/// Returns the beginning of an untrusted text, on one line and without anything that a terminal takes for a command.
+/// Returns the beginning of an untrusted text, on one line and without anything that a terminal
+/// takes for a command.
 pub fn printable(text: &str, chars_max: usize) -> String {
     let harmless = |letter: char| if is_command(letter) { ' ' } else { letter };
     text.trim().chars().take(chars_max).map(harmless).collect()
 }
 
-/// Like [`printable`], for a text that is stored: its bound is in bytes, and a command leaves a visible mark.
+/// Like [`printable`], for a text that is stored: its bound is in bytes, and a command leaves a
+/// visible mark.
 pub fn printable_bytes(text: &str, bytes_max: usize) -> String {
     let harmless = |letter: char| match letter {
         '\n' | '\r' | '\t' => ' ',
@@ -65,7 +68,8 @@ pub fn is_printable(text: &str, bytes_max: usize) -> bool {
     text.len() <= bytes_max && !text.contains(is_command)
 }
 
-/// Like [`printable`], for a value that the user must see whole: nothing is cut, and a command is written as in Rust.
+/// Like [`printable`], for a value that the user must see whole: nothing is cut, and a command is
+/// written as in Rust.
 pub fn escaped(text: &str) -> String {
     let escape = |letter: char| {
         if is_command(letter) { letter.escape_debug().to_string() } else { letter.into() }

@@ -1,4 +1,5 @@
-//! Events, in Docker's terms. An engine reports those of its own objects, and a manager those of the cluster's.
+//! Events, in Docker's terms. An engine reports those of its own objects, and a manager those of
+//! the cluster's.
 
 use crate::Timestamp;
 use crate::quote::Quote;
@@ -87,7 +88,8 @@ pub struct Event {
     pub attributes: BTreeMap<String, String>,
     pub time: Timestamp,
     pub scope: Scope,
-    /// The user who has asked for it: the name of a login, or `USER@NODE`. `None` if Shoal or a program has caused it.
+    /// The user who has asked for it: the name of a login, or `USER@NODE`. `None` if Shoal or a
+    /// program has caused it.
     pub author: Option<Arc<str>>,
 }
 

@@ -1,7 +1,9 @@
-//! The times of fencing: how a task with `--on-partition stop` ends when its node loses the managers.
+//! The times of fencing: how a task with `--on-partition stop` ends when its node loses the
+//! managers.
 //!
-//! Each answered heartbeat gives the node a deadline. Shortly before it the task gets its stop signal, and at the
-//! deadline it is killed. Its replacement starts [`MARGIN`] later. See docs/explanations/failure-semantics.md.
+//! Each answered heartbeat gives the node a deadline. Shortly before it the task gets its stop
+//! signal, and at the deadline it is killed. Its replacement starts [`MARGIN`] later. See
+//! docs/explanations/failure-semantics.md.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Floating addresses: what the store knows of each, and the leader's orders to nodes. See `docs/reference/ingress.md`.
+//! Floating addresses: what the store knows of each, and the leader's orders to nodes. See
+//! `docs/reference/ingress.md`.
 
 use crate::certificate::ApiAccess;
 use crate::error::printable;
@@ -18,8 +19,8 @@ pub const FLOATING_ADDRESSES_MAX: usize = 8;
 /// The time between two orders to a node, while nothing changes.
 pub const ORDER_PERIOD: Duration = Duration::from_secs(1);
 
-/// How long a node that hands an address over waits for its connections to end. A client that connects meanwhile tries
-/// again after one second and after three.
+/// How long a node that hands an address over waits for its connections to end. A client that
+/// connects meanwhile tries again after one second and after three.
 pub const HAND_OVER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 const ORDER_DEADLINE: Duration = Duration::from_secs(4);
@@ -63,11 +64,13 @@ impl FloatingAddress {
 /// What makes the packets of a floating address arrive at its holder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mover {
-    /// The holder announces it. Without a name, the link is the one whose network contains the address.
+    /// The holder announces it. Without a name, the link is the one whose network contains the
+    /// address.
     Link { interface: Option<String> },
     /// The leader assigns it with Hetzner's Cloud API.
     Hetzner(ApiAccess),
-    /// The leader posts to the URL, whose path may be a secret. The secret holds the value of `Authorization`.
+    /// The leader posts to the URL, whose path may be a secret. The secret holds the value of
+    /// `Authorization`.
     Hook { url: String, secret: Option<String> },
 }
 
@@ -122,7 +125,8 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// Whether another machine answers for the address. That does not keep a holder from holding it.
+    /// Whether another machine answers for the address. That does not keep a holder from holding
+    /// it.
     pub const fn is_rival(&self) -> bool {
         matches!(self, Self::Rival(_))
     }

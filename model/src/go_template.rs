@@ -1,7 +1,8 @@
 //! Runs a template of Go under a budget.
 //!
-//! A template can loop, recurse and double its values, and the library bounds none of that together. So the parsed
-//! tree gets a call of [`PAY`] after every expression, and the run ends when the budget is spent.
+//! A template can loop, recurse and double its values, and the library bounds none of that
+//! together. So the parsed tree gets a call of [`PAY`] after every expression, and the run ends
+//! when the budget is spent.
 
 use gotmpl::parse::{
     ActionNode, CommandNode, DefineNode, Expr, ListNode, Node, Number, Parser, PipeNode, Pos,
@@ -23,7 +24,8 @@ const AT_LINE: &str = " line";
 const MAIN: &str = " main";
 /// What one evaluated expression costs, on top of the bytes of its value.
 const STEP_BYTES: usize = 32;
-/// The library's parser recurses for each `else if`, without a bound, and takes 7 KiB of stack for it if unoptimized.
+/// The library's parser recurses for each `else if`, without a bound, and takes 7 KiB of stack for
+/// it if unoptimized.
 const ELSE_IFS_MAX: usize = 64;
 /// The widest padding that the library's `printf` makes.
 const PRINTF_WIDTH_MAX: usize = 1 << 16;
@@ -87,9 +89,11 @@ impl Program {
         Ok(Self { template, run })
     }
 
-    /// The result for the fields in `data`. Every step, value and byte of output is taken from `bytes_left`.
+    /// The result for the fields in `data`. Every step, value and byte of output is taken from
+    /// `bytes_left`.
     ///
-    /// `lookup` gets the name of a function and its argument. It returns `None` if that names no file.
+    /// `lookup` gets the name of a function and its argument. It returns `None` if that names no
+    /// file.
     pub(crate) fn run(
         self,
         data: &Value,
@@ -97,8 +101,8 @@ impl Program {
         bytes_left: &mut usize,
     ) -> Result<Vec<u8>, TemplateFailure> {
         self.run.lock().bytes_left = *bytes_left;
-        // The library's functions can't borrow `lookup`. So a round notes what it asks for, and the next one has the
-        // answers. All rounds share the budget.
+        // The library's functions can't borrow `lookup`. So a round notes what it asks for, and the
+        // next one has the answers. All rounds share the budget.
         loop {
             let mut output = Output { text: String::new(), run: &self.run };
             let result = self.template.execute_template_fmt(&mut output, MAIN, data);
@@ -134,8 +138,9 @@ fn parse_tree(source: &str) -> Result<(ListNode, Vec<DefineNode>), TemplateFailu
     })
 }
 
-/// The library silently drops all text after a stray `{{end}}`, and accepts a block that never ends. An action that is
-/// appended to the source is the last one at the top level only if neither happens.
+/// The library silently drops all text after a stray `{{end}}`, and accepts a block that never
+/// ends. An action that is appended to the source is the last one at the top level only if neither
+/// happens.
 fn check_balance(source: &str) -> Result<(), TemplateFailure> {
     let lines = source.matches('\n').count() + 1;
     let parsed = parse_tree(&format!("{source}\n{{{{0}}}}"));
@@ -251,7 +256,8 @@ fn join(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
     Ok(words.join(separator).into())
 }
 
-/// Pays for the largest result before it is made: each verb can pad, and can repeat the longest argument.
+/// Pays for the largest result before it is made: each verb can pad, and can repeat the longest
+/// argument.
 fn printf(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
     let Some((format, values)) = args.split_first() else { return Ok("".into()) };
     let format = format.as_str().unwrap_or_default();
@@ -267,7 +273,8 @@ fn printf(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
         let width = if flags.contains('*') { PRINTF_WIDTH_MAX } else { widest };
         run.pay(longest + width.min(PRINTF_WIDTH_MAX))?;
     }
-    // The library offers its own functions only inside a template, whose parsing costs some steps too.
+    // The library offers its own functions only inside a template, whose parsing costs some steps
+    // too.
     run.pay(STEP_BYTES * 8)?;
     let list: String = (0..args.len()).map(|at| format!(" (index . {at})")).collect();
     gotmpl::execute(&format!("{{{{printf{list}}}}}"), &Value::List(args.into())).map(Value::from)
@@ -293,7 +300,8 @@ fn check_names<T: AsRef<str>>(pos: Pos, names: &[T]) -> Result<(), TemplateFailu
     fits.then_some(()).ok_or(TemplateFailure { line: pos.line, problem })
 }
 
-/// Makes every expression below `list` pay, and every action note its line. The parser bounds the depth.
+/// Makes every expression below `list` pay, and every action note its line. The parser bounds the
+/// depth.
 fn meter_list(list: &mut ListNode, lookups: &[&str]) -> Result<(), TemplateFailure> {
     // An empty body of a loop must cost something too.
     let mut nodes = Vec::from_iter(list.nodes.is_empty().then(|| note_line(list.pos)));

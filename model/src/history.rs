@@ -8,8 +8,8 @@ use std::sync::Arc;
 /// Earlier versions that a service keeps.
 const VERSIONS_MAX: usize = 10;
 
-/// Maximum encoded size of those versions, which every write of the service carries. The last completed version is kept
-/// even if it alone is larger.
+/// Maximum encoded size of those versions, which every write of the service carries. The last
+/// completed version is kept even if it alone is larger.
 const BYTES_MAX: usize = 64 << 10;
 
 /// The versions of a spec. A change of the replicas or of the registry's credentials makes none.
@@ -23,8 +23,8 @@ pub struct History {
     pub author: Option<Arc<Author>>,
     /// Oldest first.
     pub earlier: Vec<SpecVersion>,
-    /// Set by the store if the last user to change the spec was no admin. It outlasts the versions that the cluster makes
-    /// itself, and those that only bring new data of a secret.
+    /// Set by the store if the last user to change the spec was no admin. It outlasts the versions
+    /// that the cluster makes itself, and those that only bring new data of a secret.
     #[serde(default, with = "Added::<9, 801>")]
     pub deployer: Option<IdentityId>,
 }
@@ -80,8 +80,8 @@ impl History {
     }
 }
 
-/// The spec of `version` with the replicas and the credentials of `current`. A version with local data never gets the
-/// autoscaler's count.
+/// The spec of `version` with the replicas and the credentials of `current`. A version with local
+/// data never gets the autoscaler's count.
 pub fn restored(version: &ServiceSpec, current: &ServiceSpec) -> ServiceSpec {
     let keeps_count = current.autoscale.is_some() && version.local_data().is_some();
     let mode = if keeps_count { &version.mode } else { &current.mode }.clone();

@@ -1,4 +1,5 @@
-//! Identifiers. Each kind is a type of its own, so that a task's id can't be passed where a node's is wanted.
+//! Identifiers. Each kind is a type of its own, so that a task's id can't be passed where a node's
+//! is wanted.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::fmt;
@@ -46,7 +47,8 @@ fn parse_base36(text: &str) -> Result<u128, ParseIdError> {
     })
 }
 
-/// The bits of all ids whose text begins with `prefix`. `None` if the prefix is empty, or no id begins with it.
+/// The bits of all ids whose text begins with `prefix`. `None` if the prefix is empty, or no id
+/// begins with it.
 pub fn bits_with_prefix(prefix: &str) -> Option<std::ops::RangeInclusive<u128>> {
     let first = parse_base36(&format!("{prefix:0<ID_TEXT_LEN$}")).ok()?;
     // The largest text of 25 digits does not fit into 128 bits.
@@ -61,7 +63,8 @@ macro_rules! object_id {
         /// 128 random bits, written as 25 digits of base 36.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         pub struct $name {
-            // Not one u128: the containing type would need 16-byte alignment, for which allocators have no fast path.
+            // Not one u128: the containing type would need 16-byte alignment, for which allocators
+            // have no fast path.
             high: u64,
             low: u64,
         }
@@ -249,7 +252,8 @@ impl ContainerId {
 
 impl fmt::Display for ContainerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Every status of a task has one, and formatting byte by byte would be a quarter of its encoding.
+        // Every status of a task has one, and formatting byte by byte would be a quarter of its
+        // encoding.
         let (halves, _) = self.0.as_chunks();
         halves.iter().try_for_each(|half| write!(f, "{:032x}", u128::from_be_bytes(*half)))
     }

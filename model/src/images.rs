@@ -1,4 +1,5 @@
-//! Images in a cluster: reports to the leader, and requests between nodes. See docs/explanations/images-in-a-cluster.md.
+//! Images in a cluster: reports to the leader, and requests between nodes. See
+//! docs/explanations/images-in-a-cluster.md.
 //!
 //! An image is known by the digest that its name is pinned to: that of a manifest or of an index.
 
@@ -32,13 +33,13 @@ pub const STARVED_AFTER_MS: u64 = 5_000;
 /// While any node has this label, names that only workers have given are not used.
 pub const MANAGERS_ONLY_LABEL: &str = "shoal.images-from-managers-only";
 
-/// A worker with this label shares build steps with the managers, in both directions. Its images replace
-/// older ones of the same name.
+/// A worker with this label shares build steps with the managers, in both directions. Its images
+/// replace older ones of the same name.
 pub const BUILDER_LABEL: &str = "shoal.builder";
 
 impl Node {
-    /// Whether it is trusted with the sources, secrets and results of builds: a manager, or a worker with the label
-    /// [`BUILDER_LABEL`].
+    /// Whether it is trusted with the sources, secrets and results of builds: a manager, or a
+    /// worker with the label [`BUILDER_LABEL`].
     pub fn is_builder(&self) -> bool {
         self.spec.role == NodeRole::Manager
             || self.manager.is_some()
@@ -67,17 +68,20 @@ pub enum ImageRequest {
     Release(Digest),
     /// The other nodes that this one shares build steps with. The answer is a `Vec<ImagePeer>`.
     Builders,
-    /// What the services need of these images of the node, and of its volumes. The answer is [`Needs`].
+    /// What the services need of these images of the node, and of its volumes. The answer is
+    /// [`Needs`].
     Needs(Vec<HeldImage>),
-    /// A manager asks whether the images of a service would survive the loss of a node. The answer is a [`SecondCopy`].
+    /// A manager asks whether the images of a service would survive the loss of a node. The answer
+    /// is a [`SecondCopy`].
     SecondCopy(ServiceId),
-    /// A manager asks whether no registry has this image. The answer is an `Option<bool>`, which is `None` if no node
-    /// has it.
+    /// A manager asks whether no registry has this image. The answer is an `Option<bool>`, which is
+    /// `None` if no node has it.
     IsHomeMade(Digest),
-    /// A manager asks for the architectures of the nodes. The answer is a `BTreeSet<String>`. A leader below level 9
-    /// gives none.
+    /// A manager asks for the architectures of the nodes. The answer is a `BTreeSet<String>`. A
+    /// leader below level 9 gives none.
     Architectures,
-    /// Which of these can go? The answer is [`crate::stack_images::StackLeftovers`]. A leader below level 9 gives none.
+    /// Which of these can go? The answer is [`crate::stack_images::StackLeftovers`]. A leader below
+    /// level 9 gives none.
     Leftovers(StackHoldings),
 }
 
@@ -93,9 +97,11 @@ pub struct HeldImage {
     pub home_made: bool,
     /// The cluster brought it and it has no tag, so the cluster may remove it.
     pub borrowed: bool,
-    /// When each of `names` was given, by the node's clock. Zero: it is not known, or the name came from elsewhere.
+    /// When each of `names` was given, by the node's clock. Zero: it is not known, or the name came
+    /// from elsewhere.
     pub named_at: Vec<Timestamp>,
-    /// For an image with a tag, a digest of its layers and settings. Two imports of one archive have the same.
+    /// For an image with a tag, a digest of its layers and settings. Two imports of one archive
+    /// have the same.
     pub essence: Option<Digest>,
     /// Set if the node can also pass the image on for other architectures than that of `pin`.
     #[serde(default, with = "Added::<9, 580>")]
@@ -218,7 +224,8 @@ pub struct ImagePeer {
     pub node_id: NodeId,
     /// The address of the node's bulk port.
     pub addr: SocketAddr,
-    /// Whether the node has the whole image or reads it from the registry. Other sources only relay pieces.
+    /// Whether the node has the whole image or reads it from the registry. Other sources only relay
+    /// pieces.
     pub origin: bool,
     /// The key that the node must present.
     pub key: Option<KeyDigest>,
@@ -235,10 +242,12 @@ pub struct ImageDirectives {
     pub needs: Option<Needs>,
 }
 
-/// What services need on one node, whether or not a container uses it now. Local commands don't clean it up.
+/// What services need on one node, whether or not a container uses it now. Local commands don't
+/// clean it up.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Needs {
-    /// Images that a service runs or can roll back to, as its spec names them, each with the name of one such service.
+    /// Images that a service runs or can roll back to, as its spec names them, each with the name
+    /// of one such service.
     pub images: BTreeMap<Reference, String>,
     /// The names of volumes.
     pub volumes: BTreeSet<String>,
@@ -282,7 +291,8 @@ pub type PieceHash = [u8; 32];
 pub enum PeerRequest {
     /// Index, manifest and configuration. The answer is a `Vec<Vec<u8>>`.
     Documents(Digest),
-    /// The answers are lists of the pieces that the node has of these blobs, as it gets them: `Vec<(Piece, PieceHash)>`.
+    /// The answers are lists of the pieces that the node has of these blobs, as it gets them:
+    /// `Vec<(Piece, PieceHash)>`.
     Watch { image: Digest, blobs: Vec<Digest> },
     /// Asks for one piece, while a watch is open. The answer is a [`PieceReply`].
     Piece {
@@ -293,8 +303,8 @@ pub enum PeerRequest {
         /// Whether the caller knows of no relay that has the piece.
         scarce: bool,
     },
-    /// The build step with this key. The answer is an `Option<BuiltStep>`. If the caller then sends `()`, the blob of the
-    /// layer follows, outside of any frame.
+    /// The build step with this key. The answer is an `Option<BuiltStep>`. If the caller then sends
+    /// `()`, the blob of the layer follows, outside of any frame.
     Step(Digest),
 }
 
@@ -325,8 +335,8 @@ pub enum PieceReply {
     Full,
 }
 
-/// [`crate::rpc::Method::TakeImage`]: a manager has a node get an image from the others. The answer is the number of bytes
-/// that were missing there.
+/// [`crate::rpc::Method::TakeImage`]: a manager has a node get an image from the others. The answer
+/// is the number of bytes that were missing there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeImage {
     /// The image's name, with the tag that it is to have, if any.

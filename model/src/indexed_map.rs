@@ -17,8 +17,8 @@ pub trait Indexed: Clone {
     fn keys(&self) -> impl Iterator<Item = Self::Key>;
 }
 
-/// Records by their ids. It is read, compared and encoded as a plain map. It lends no record for writing, so its index
-/// can't fall behind.
+/// Records by their ids. It is read, compared and encoded as a plain map. It lends no record for
+/// writing, so its index can't fall behind.
 #[derive(Clone)]
 pub struct IndexedMap<R: Indexed> {
     records: OrdMap<R::Id, R>,

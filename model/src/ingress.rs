@@ -19,7 +19,8 @@ pub const REPORT_PERIOD: std::time::Duration = std::time::Duration::from_secs(2)
 /// The TCP ports of a proxy, for HTTP and for HTTPS.
 pub const PROXY_PORTS: [u16; 2] = [80, 443];
 
-/// The proxy runs as this user and group, `nobody`. The packet filter lets only this user reach the ports of routes.
+/// The proxy runs as this user and group, `nobody`. The packet filter lets only this user reach the
+/// ports of routes.
 pub const PROXY_USER_ID: u32 = 65_534;
 
 /// Upper bounds of the buckets of [`RouteCounters::durations`]. One more bucket holds the rest.
@@ -36,13 +37,16 @@ pub struct IngressState {
     pub certificates: BTreeMap<Host, SiteCertificate>,
     /// The key authorization for each token of an open HTTP-01 challenge (RFC 8555, section 8.3).
     pub challenges: BTreeMap<String, String>,
-    /// The other nodes that may be dead. The proxy checks whether its connections to their tasks lead anywhere.
+    /// The other nodes that may be dead. The proxy checks whether its connections to their tasks
+    /// lead anywhere.
     #[serde(default, with = "Added::<9, 480>")]
     pub silent_nodes: BTreeMap<NodeId, Silence>,
-    /// Load balancers are told to send their visitors to other nodes. Those who come are served as ever.
+    /// Load balancers are told to send their visitors to other nodes. Those who come are served as
+    /// ever.
     #[serde(default, with = "Added::<9, 360>")]
     pub is_out_of_service: bool,
-    /// For clients that name no site in their hello, as load balancers do when they check an address.
+    /// For clients that name no site in their hello, as load balancers do when they check an
+    /// address.
     #[serde(default, with = "Added::<9, 361>")]
     pub nameless_certificate: Option<SiteCertificate>,
 }
@@ -64,16 +68,18 @@ pub struct ProxyRoute {
     pub service_name: String,
     pub port: u16,
     pub options: RouteOptions,
-    /// The lines of `htpasswd`, from the secret and from [`RouteOptions::users`]. `Some` always demands a login, even if
-    /// it has no usable line.
+    /// The lines of `htpasswd`, from the secret and from [`RouteOptions::users`]. `Some` always
+    /// demands a login, even if it has no usable line.
     pub htpasswd: Option<Redacted<String>>,
-    /// The service that [`RouteOptions::forward_auth`] names. While it is missing, the route answers 503.
+    /// The service that [`RouteOptions::forward_auth`] names. While it is missing, the route
+    /// answers 503.
     pub auth_service_id: Option<ServiceId>,
-    /// `Some` while the service is scaled to zero. Requests then wait for no task, and get 503 with this page, or with the
-    /// proxy's own text if it is empty.
+    /// `Some` while the service is scaled to zero. Requests then wait for no task, and get 503 with
+    /// this page, or with the proxy's own text if it is empty.
     #[serde(default, with = "Added::<9, 282>")]
     pub stopped: Option<Vec<u8>>,
-    /// The config that [`RouteOptions::error_pages`] names. While it is missing, responses stay as they are.
+    /// The config that [`RouteOptions::error_pages`] names. While it is missing, responses stay as
+    /// they are.
     #[serde(default, with = "Added::<9, 456>")]
     pub error_page: Option<Vec<u8>>,
 }
@@ -106,7 +112,8 @@ pub struct Backend {
     pub is_local: bool,
 }
 
-/// A release has changed the port of a route, and a task of the version before still listens at the old one.
+/// A release has changed the port of a route, and a task of the version before still listens at the
+/// old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedPort {
     /// The port at which the task takes the requests.
@@ -136,7 +143,8 @@ pub struct ProxyCounters {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProxyHealth {
     pub outages: Vec<Outage>,
-    /// For each of [`PROXY_PORTS`], the connections from other machines whose client has said something.
+    /// For each of [`PROXY_PORTS`], the connections from other machines whose client has said
+    /// something.
     pub arrivals: [u64; 2],
     /// See [`crate::entrance::Member::is_balanced`].
     #[serde(default, with = "Added::<9, 362>")]
@@ -148,7 +156,8 @@ pub struct ProxyHealth {
 pub struct Outage {
     pub service_id: ServiceId,
     pub port: u16,
-    /// Every task refuses connections. Otherwise some can't be reached, or take a connection and stay silent.
+    /// Every task refuses connections. Otherwise some can't be reached, or take a connection and
+    /// stay silent.
     pub is_refused: bool,
     /// One of these tasks has answered before, so they are not just slow to start.
     pub has_answered: bool,
@@ -159,7 +168,8 @@ pub struct Outage {
 pub struct RouteCounters {
     /// Answers by the first digit of their status, from 1xx to 5xx.
     pub responses: [u64; 5],
-    /// Answers by the time until their head, for each of [`DURATION_BOUNDS_MS`]. The counts are not cumulative.
+    /// Answers by the time until their head, for each of [`DURATION_BOUNDS_MS`]. The counts are not
+    /// cumulative.
     pub durations: [u64; DURATION_BOUNDS_MS.len() + 1],
     pub duration_sum_us: u64,
     /// Requests without an answer, whose clients have left after a long wait.

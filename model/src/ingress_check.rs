@@ -1,6 +1,8 @@
-//! The leader's questions about whether visitors get through: to the ports of an ingress node, and from there to a task.
+//! The leader's questions about whether visitors get through: to the ports of an ingress node, and
+//! from there to a task.
 //!
-//! The answers become conditions, and decide which nodes are [in service](crate::entrance). Lists of two follow [`crate::ingress::PROXY_PORTS`].
+//! The answers become conditions, and decide which nodes are [in service](crate::entrance). Lists
+//! of two follow [`crate::ingress::PROXY_PORTS`].
 
 use crate::error::printable;
 use crate::ingress::ProxyHealth;

@@ -1,12 +1,14 @@
-//! Feature levels: a cluster uses only what all of its nodes support. See docs/explanations/formats.md.
+//! Feature levels: a cluster uses only what all of its nodes support. See
+//! docs/explanations/formats.md.
 
 use crate::node::{Node, NodeState};
 
-/// The oldest level that this binary supports: its formats have only plain fields. Data and nodes from before it are
-/// refused. No number is ever used twice, so that they can always be recognised.
+/// The oldest level that this binary supports: its formats have only plain fields. Data and nodes
+/// from before it are refused. No number is ever used twice, so that they can always be recognised.
 pub const BASELINE: u32 = 8;
 
-/// The level of all that is new between 0.1.0 and 0.2.0. The tags of its fields write it as a number.
+/// The level of all that is new between 0.1.0 and 0.2.0. The tags of its fields write it as a
+/// number.
 pub const V0_2: u32 = 9;
 
 /// The level of all that is new between 0.2.0 and 0.3.0.

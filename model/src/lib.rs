@@ -1,45 +1,51 @@
-//! The shared vocabulary of Shoal: ids, specs, objects, task states, Raft commands, the messages between nodes, and the
-//! codec.
+//! The shared vocabulary of Shoal: ids, specs, objects, task states, Raft commands, the messages
+//! between nodes, and the codec.
 //!
-//! Everything here is plain data that `serde` can encode, together with the rules that follow from the data alone, such
-//! as which task state may follow which.
+//! Everything here is plain data that `serde` can encode, together with the rules that follow from
+//! the data alone, such as which task state may follow which.
 //!
 //! # Modules
 //!
-//! * `spec` holds what a user declares. `cluster`, `node`, `service`, `task`, `network`, `volume`, `secret` and `stack`
-//!   hold the objects of the store.
-//! * `command` holds the entries of the Raft log. `control` holds the requests of users, `session` the messages between
-//!   an agent and the leader, and `netstate` and `ingress` the network state that nodes receive.
+//! * `spec` holds what a user declares. `cluster`, `node`, `service`, `task`, `network`, `volume`,
+//!   `secret` and `stack` hold the objects of the store.
+//! * `command` holds the entries of the Raft log. `control` holds the requests of users, `session`
+//!   the messages between an agent and the leader, and `netstate` and `ingress` the network state
+//!   that nodes receive.
 //! * `codec` is the only binary codec: bincode, with tags for fields that were added later. See
 //!   docs/explanations/formats.md.
-//! * `container`, `reference` and `platform` parse signals, capabilities, sysctls, ulimits, image references and
-//!   platforms. Nothing else parses them, so managers, nodes and the client always agree on their meaning.
-//! * `schedule` and `zone` describe when a job runs. A schedule contains the rules of its time zone, so every manager
-//!   computes the same times.
-//! * `route` holds routes, and `route_options` those of their options that change requests or responses.
+//! * `container`, `reference` and `platform` parse signals, capabilities, sysctls, ulimits, image
+//!   references and platforms. Nothing else parses them, so managers, nodes and the client always
+//!   agree on their meaning.
+//! * `schedule` and `zone` describe when a job runs. A schedule contains the rules of its time
+//!   zone, so every manager computes the same times.
+//! * `route` holds routes, and `route_options` those of their options that change requests or
+//!   responses.
 //! * `route_defaults` says how a service is updated where its spec is silent.
-//! * `entrance` holds the ingress nodes that are in service, which DNS records and floating addresses follow.
+//! * `entrance` holds the ingress nodes that are in service, which DNS records and floating
+//!   addresses follow.
 //! * `floating` has those addresses, and the orders that nodes get about them.
 //! * `access` holds roles, grants, identities and their credentials.
-//! * `redact` removes what may hold a password from the values that viewers and the read-only socket get.
+//! * `redact` removes what may hold a password from the values that viewers and the read-only
+//!   socket get.
 //! * `sentence` keeps the names in a text apart from its words, so that they can be hidden.
 //! * `template` expands the placeholders in a spec.
-//! * `indexed_map` is the map in which a node keeps its services and tasks, so that it finds those of one change at once.
+//! * `indexed_map` is the map in which a node keeps its services and tasks, so that it finds those
+//!   of one change at once.
 //! * `survey` holds what the leader asks proxies about failing requests, and their answers.
 //!
 //! # What it never does
 //!
-//! This crate does no I/O, reads no clock and draws no random number: whoever creates an object passes in the time and
-//! the id. It uses no floating-point numbers and no maps in hash order, because all managers must arrive at the same
-//! bytes.
+//! This crate does no I/O, reads no clock and draws no random number: whoever creates an object
+//! passes in the time and the id. It uses no floating-point numbers and no maps in hash order,
+//! because all managers must arrive at the same bytes.
 //!
 //! # Invariants
 //!
 //! * The only table of who may call which method is in `rpc`.
 //! * A new variant is appended to its enum, because the codec stores a variant's position.
 //! * Each kind of id has a type of its own, and is never a string.
-//! * Only `template` expands placeholders, and one budget covers a whole spec. `go_template` counts every step of a
-//!   template against that budget.
+//! * Only `template` expands placeholders, and one budget covers a whole spec. `go_template` counts
+//!   every step of a template against that budget.
 #![forbid(unsafe_code)]
 
 pub mod access;
@@ -140,6 +146,6 @@ pub use task::{Task, TaskState, TaskStatus};
 pub use time::Timestamp;
 pub use volume::Volume;
 
-/// The value of `Version` and `ServerVersion`: the release of Docker whose behaviour clients may expect. Tools compare
-/// these numbers, and some refuse a text with a second version in it.
+/// The value of `Version` and `ServerVersion`: the release of Docker whose behaviour clients may
+/// expect. Tools compare these numbers, and some refuse a text with a second version in it.
 pub const SERVER_VERSION: &str = "29.0.0+shoal";

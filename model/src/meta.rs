@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 /// Labels of an object: key to value, in key order.
 pub type Labels = BTreeMap<String, String>;
 
-/// The version of an object: the Raft log index of the entry that last changed it. Zero means "not stored yet".
+/// The version of an object: the Raft log index of the entry that last changed it. Zero means "not
+/// stored yet".
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]

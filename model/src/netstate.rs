@@ -1,8 +1,8 @@
 //! The network state that one node needs, as streamed by the leader.
 //!
-//! The node opens a stream with [`NetFeedRequest::Hello`]. The leader answers with a complete [`NetUpdate`] of what
-//! concerns the node, then with changes; the node reports which version it has applied. From these answers the leader
-//! knows when a change is in force everywhere.
+//! The node opens a stream with [`NetFeedRequest::Hello`]. The leader answers with a complete
+//! [`NetUpdate`] of what concerns the node, then with changes; the node reports which version it
+//! has applied. From these answers the leader knows when a change is in force everywhere.
 
 use crate::codec::{Added, ord_map};
 use crate::indexed_map::{Indexed, IndexedMap};
@@ -21,7 +21,8 @@ use std::sync::Arc;
 /// Maximum number of changes in one message; a larger update comes in several.
 pub const NET_CHANGES_PER_MESSAGE_MAX: usize = 2_000;
 
-/// Lower ports belong to services such as DNS. A worker's report never closes one of them to other nodes' containers.
+/// Lower ports belong to services such as DNS. A worker's report never closes one of them to other
+/// nodes' containers.
 pub const GUARDED_PORT_MIN: u16 = 1_024;
 
 pub use crate::recorded_stack::STACK_LABEL;
@@ -42,9 +43,9 @@ pub enum NetFeedRequest {
     Suspects(BTreeSet<NodeId>),
     /// The answer to a [`NetFeedMessage::Survey`]. `None`: no proxy runs that could give one.
     Surveyed(Option<crate::survey::SurveyAnswer>),
-    /// These tasks are out of rotation, and still have requests of the node's proxy. A feed begins with none. The message
-    /// precedes the [`Self::Applied`] that takes such a task out, and only a leader that [asks](NetProxy::reports_draining)
-    /// gets it.
+    /// These tasks are out of rotation, and still have requests of the node's proxy. A feed begins
+    /// with none. The message precedes the [`Self::Applied`] that takes such a task out, and only a
+    /// leader that [asks](NetProxy::reports_draining) gets it.
     Draining(BTreeSet<TaskId>),
 }
 
@@ -198,14 +199,16 @@ pub struct NetNode {
     pub is_ingress: bool,
 }
 
-/// Where the daemon of a node listens. Every node gets this of every other, to keep its containers away.
+/// Where the daemon of a node listens. Every node gets this of every other, to keep its containers
+/// away.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetDaemon {
     pub id: NodeId,
-    /// The addresses that the node reports. A receiver closes only the ports that it uses itself there, because a worker
-    /// can name any address.
+    /// The addresses that the node reports. A receiver closes only the ports that it uses itself
+    /// there, because a worker can name any address.
     pub machine_addrs: BTreeSet<IpAddr>,
-    /// The daemon's control, bulk and WireGuard ports, at the addresses that are known to be its own.
+    /// The daemon's control, bulk and WireGuard ports, at the addresses that are known to be its
+    /// own.
     pub sockets: BTreeSet<SocketAddr>,
 }
 
@@ -276,12 +279,14 @@ pub struct NetEndpoint {
     /// `web.3`, or the container's name.
     pub name: String,
     pub endpoints: Vec<Endpoint>,
-    /// Whether the endpoint takes new connections: its container runs, is healthy, and is not about to stop.
+    /// Whether the endpoint takes new connections: its container runs, is healthy, and is not about
+    /// to stop.
     pub in_rotation: bool,
-    /// Whether the endpoint is out of rotation only because the managers can't reach its node. Other nodes may still
-    /// reach it, so it takes connections if nothing else of its service does.
+    /// Whether the endpoint is out of rotation only because the managers can't reach its node.
+    /// Other nodes may still reach it, so it takes connections if nothing else of its service does.
     pub last_resort: bool,
-    /// The host name that a task answers to in its networks, at most 64 bytes; empty if it has none.
+    /// The host name that a task answers to in its networks, at most 64 bytes; empty if it has
+    /// none.
     pub hostname: String,
     /// A task's [`crate::Task::version`], and otherwise 0.
     #[serde(default, with = "Added::<9, 284>")]
@@ -311,8 +316,9 @@ pub struct NetRouted {
     /// The ready tasks of a version that is being tried. They are not in rotation.
     pub canaries: BTreeSet<TaskId>,
     pub canary_percent: u8,
-    /// The TCP ports of its tasks that routes lead to or ask. Only [ingress nodes](NetNode::is_ingress) may connect to
-    /// them. `None` comes from a leader of 0.1.0, which names neither: every node may then connect to every port.
+    /// The TCP ports of its tasks that routes lead to or ask. Only
+    /// [ingress nodes](NetNode::is_ingress) may connect to them. `None` comes from a leader of
+    /// 0.1.0, which names neither: every node may then connect to every port.
     #[serde(default, with = "Added::<9, 101>")]
     pub ports: Option<BTreeSet<u16>>,
     /// The tasks that still take requests at a port that their route no longer names.
@@ -325,13 +331,15 @@ pub struct NetRouted {
 pub struct NetProxy {
     pub id: NodeId,
     pub settings: ProxySettings,
-    /// The leader wants [`NetFeedRequest::Draining`]. For a leader of 0.1.0, the node delays its acknowledgements instead.
+    /// The leader wants [`NetFeedRequest::Draining`]. For a leader of 0.1.0, the node delays its
+    /// acknowledgements instead.
     #[serde(default, with = "Added::<9, 227>")]
     pub reports_draining: bool,
     /// See [`crate::ingress::IngressState::is_out_of_service`].
     #[serde(default, with = "Added::<9, 363>")]
     pub is_out_of_service: bool,
-    /// Something follows the nodes in service, so the node asks the leader before it stops its proxy.
+    /// Something follows the nodes in service, so the node asks the leader before it stops its
+    /// proxy.
     #[serde(default, with = "Added::<9, 364>")]
     pub is_followed: bool,
 }
@@ -346,7 +354,8 @@ pub struct NetRoutes {
 }
 
 impl NetRoutes {
-    /// The names that the service which authenticates the requests of `route` may have. The first that exists counts.
+    /// The names that the service which authenticates the requests of `route` may have. The first
+    /// that exists counts.
     pub fn auth_names(&self, route: &ProxyRoute) -> Vec<String> {
         let Some(auth) = &route.options.forward_auth else { return Vec::new() };
         let stack = route.options.labels.auth_stack.as_ref().unwrap_or(&self.stack);
@@ -374,8 +383,8 @@ pub struct ProxyRecords {
     pub sites: OrdMap<CertificateId, Arc<NetSite>>,
 }
 
-/// A node's complete view of the networks. A clone costs O(1), and comparing it with a changed one costs as much as the
-/// changes.
+/// A node's complete view of the networks. A clone costs O(1), and comparing it with a changed one
+/// costs as much as the changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NetState {
     /// The store's version that it shows.
@@ -464,7 +473,8 @@ impl NetState {
         }
     }
 
-    /// Takes one message of an update. The state is whole again once a message without `more` was taken.
+    /// Takes one message of an update. The state is whole again once a message without `more` was
+    /// taken.
     pub fn take(&mut self, update: NetUpdate, first_of_update: bool) {
         if update.complete && first_of_update {
             *self = Self::default();

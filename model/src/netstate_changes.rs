@@ -1,4 +1,5 @@
-//! What differs between two network states, so that a node's work follows a change and not the size of its networks.
+//! What differs between two network states, so that a node's work follows a change and not the size
+//! of its networks.
 
 use crate::ServiceId;
 use crate::indexed_map::Indexed as _;
@@ -26,8 +27,9 @@ impl NetState {
             .collect()
     }
 
-    /// `before` and this state, each without the services and containers that are the same in both. A service that
-    /// stays keeps all its tasks, and so does any other that publishes one of its ports.
+    /// `before` and this state, each without the services and containers that are the same in both.
+    /// A service that stays keeps all its tasks, and so does any other that publishes one of its
+    /// ports.
     ///
     /// `None` if something has changed that concerns all services, such as a node or a network.
     pub fn changed_parts(&self, before: &Self) -> Option<[Self; 2]> {

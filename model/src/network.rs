@@ -1,8 +1,8 @@
 //! Networks across hosts: users' specs and the managers' allocations.
 //!
-//! An overlay network is routed: every address is a /32 (and a /128) behind the host that has it. Nodes lease blocks
-//! of IPv4 addresses; an IPv6 address follows from the IPv4 address of the same endpoint (see [`Subnets::ipv6_of`]),
-//! so that one lease serves both families.
+//! An overlay network is routed: every address is a /32 (and a /128) behind the host that has it.
+//! Nodes lease blocks of IPv4 addresses; an IPv6 address follows from the IPv4 address of the same
+//! endpoint (see [`Subnets::ipv6_of`]), so that one lease serves both families.
 
 use crate::{ContainerId, Labels, Meta, NetworkId, NodeId};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -51,7 +51,8 @@ pub fn endpoint_sysctls(
 /// Name of the built-in network that carries published ports.
 pub const INGRESS_NETWORK: &str = "ingress";
 
-/// Smallest MTU that a network may be given, in bytes: IPv6's minimum for a link (RFC 8200, section 5).
+/// Smallest MTU that a network may be given, in bytes: IPv6's minimum for a link (RFC 8200, section
+/// 5).
 pub const MTU_MIN: u32 = 1_280;
 
 /// Largest MTU that a network may be given, in bytes.
@@ -66,7 +67,8 @@ pub struct NetworkSpec {
     pub labels: Labels,
     /// Containers that no service owns may be attached to it.
     pub attachable: bool,
-    /// Whether the network is isolated: no traffic leaves it, and none enters except through published ports.
+    /// Whether the network is isolated: no traffic leaves it, and none enters except through
+    /// published ports.
     pub internal: bool,
     /// The built-in network of published ports.
     pub ingress: bool,
@@ -78,11 +80,13 @@ pub struct NetworkSpec {
     pub ipam: Vec<IpamConfig>,
     /// Driver options as the user wrote them, for `network inspect`.
     pub options: Labels,
-    /// Not an overlay: each node creates its own network from this. The stored network has a placeholder for its subnets.
+    /// Not an overlay: each node creates its own network from this. The stored network has a
+    /// placeholder for its subnets.
     pub local: Option<LocalDefinition>,
 }
 
-/// The label of a node's own network that stands for a network of the cluster. Its value is that network's id.
+/// The label of a node's own network that stands for a network of the cluster. Its value is that
+/// network's id.
 pub const CLUSTER_NETWORK_LABEL: &str = "com.docker.swarm.network.id";
 
 /// The driver of a network that does not span hosts.
@@ -118,7 +122,8 @@ pub struct LocalDefinition {
     pub ipv6: Option<bool>,
 }
 
-/// A network with a [`LocalDefinition`] that the tasks of a service are in. Networks never change, so tasks carry a copy.
+/// A network with a [`LocalDefinition`] that the tasks of a service are in. Networks never change,
+/// so tasks carry a copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalAttachment {
     pub network_id: NetworkId,
@@ -197,8 +202,8 @@ impl Network {
     }
 }
 
-/// The blocks of a network's addresses that one node may use. One object per (network, node); it exists as long as
-/// the node has an endpoint in the network, and a while longer.
+/// The blocks of a network's addresses that one node may use. One object per (network, node); it
+/// exists as long as the node has an endpoint in the network, and a while longer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressLease {
     pub network_id: NetworkId,

@@ -8,8 +8,9 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
-/// A node with this label, whatever its value, keeps a WireGuard session with every other node. Others have sessions
-/// only where their networks need them, so a check of an empty cluster would find no blocked port.
+/// A node with this label, whatever its value, keeps a WireGuard session with every other node.
+/// Others have sessions only where their networks need them, so a check of an empty cluster would
+/// find no blocked port.
 pub const FULL_MESH_LABEL: &str = "shoal.full-mesh";
 
 /// SHA-256 of a node's public key (its SubjectPublicKeyInfo).
@@ -96,8 +97,8 @@ pub struct NodeDescription {
     pub is_short_of_memory: bool,
     /// Set from the start of the machine's shutdown until its next session. It then takes no tasks.
     pub is_shutting_down: bool,
-    /// What the leader has changed or left out in the node's report, in words for the user. A node's own entries are
-    /// discarded.
+    /// What the leader has changed or left out in the node's report, in words for the user. A
+    /// node's own entries are discarded.
     pub corrections: Vec<String>,
     pub volumes: crate::storage::support::VolumeSupport,
 }
@@ -192,7 +193,8 @@ pub struct Node {
     /// What its disk has beyond the records of volumes.
     #[serde(default, with = "crate::codec::Added::<9, 14>")]
     pub data: crate::storage::found::NodeData,
-    /// The last few times at which its manager got a new Raft log in place of a damaged one, oldest first.
+    /// The last few times at which its manager got a new Raft log in place of a damaged one, oldest
+    /// first.
     #[serde(default, with = "crate::codec::Added::<9, 900>")]
     pub logs_replaced_at: Vec<Timestamp>,
 }
@@ -245,7 +247,8 @@ impl Node {
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    /// Whether the node has been silent for the down limit, or has signed off. Its tasks may still be running.
+    /// Whether the node has been silent for the down limit, or has signed off. Its tasks may still
+    /// be running.
     pub const fn is_down(&self) -> bool {
         matches!(self.status.state, NodeState::Down | NodeState::Disconnected)
     }

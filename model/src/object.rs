@@ -1,14 +1,16 @@
-//! The kinds of objects in the store. `docs/explanations/raft-and-store.md` describes how to add one.
+//! The kinds of objects in the store. `docs/explanations/raft-and-store.md` describes how to add
+//! one.
 
 use crate::Meta;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 
-/// Calls the macro `$generate` with the list of all kinds. Everything that needs one variant, field or match arm per
-/// kind is generated from this list.
+/// Calls the macro `$generate` with the list of all kinds. Everything that needs one variant, field
+/// or match arm per kind is generated from this list.
 ///
-/// A row reads `Variant(key fields) = type, getter, iterator;`. The getter and the iterator become methods of the
-/// store's `State`. The order of the rows is the order on disk and on the wire: append only.
+/// A row reads `Variant(key fields) = type, getter, iterator;`. The getter and the iterator become
+/// methods of the store's `State`. The order of the rows is the order on disk and on the wire:
+/// append only.
 #[macro_export]
 macro_rules! with_object_kinds {
     ($generate:ident) => {

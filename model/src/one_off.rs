@@ -1,7 +1,8 @@
-//! One-off tasks, which `svc run` makes: one command with the settings of a service, for as long as its client stays.
+//! One-off tasks, which `svc run` makes: one command with the settings of a service, for as long as
+//! its client stays.
 //!
-//! Such a task is no replica. It has the slot of a replica only so that it finds that replica's volumes. Its node creates
-//! the container, and its client starts it. See docs/reference/reach.md.
+//! Such a task is no replica. It has the slot of a replica only so that it finds that replica's
+//! volumes. Its node creates the container, and its client starts it. See docs/reference/reach.md.
 
 use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 /// An [`Arc`] for the handle of a large component. It is `Send` and `Sync` without a look at `T`.
 ///
-/// To prove that a future is `Send`, the compiler walks every type that the future can reach. In a method of an
-/// `#[async_trait]` it can't cache the result, and those walks were half of the time that `node/daemon` took to compile.
+/// To prove that a future is `Send`, the compiler walks every type that the future can reach. In a
+/// method of an `#[async_trait]` it can't cache the result, and those walks were half of the time
+/// that `node/daemon` took to compile.
 pub struct Opaque<T>(Arc<dyn Deref<Target = T> + Send + Sync>);
 
 impl<T: Send + Sync + 'static> Opaque<T> {

@@ -1,6 +1,7 @@
 //! Which services run near or apart from each other, and the moves of tasks that level a service.
 //!
-//! None of this is part of a task's spec, so a change of it replaces no task. See docs/reference/placement.md.
+//! None of this is part of a task's spec, so a change of it replaces no task. See
+//! docs/reference/placement.md.
 
 use crate::{NodeId, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -12,11 +13,13 @@ pub const AFFINITIES_MAX: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Affinity {
     pub kind: AffinityKind,
-    /// The other service's name. It need not exist. With [`AffinityKind::Apart`] it may be the service itself.
+    /// The other service's name. It need not exist. With [`AffinityKind::Apart`] it may be the
+    /// service itself.
     pub service: String,
     /// The node label whose values are the places. `None`: each node is a place.
     pub label: Option<String>,
-    /// Whether it only ranks the nodes. Otherwise it is a rule, and a task waits rather than break it.
+    /// Whether it only ranks the nodes. Otherwise it is a rule, and a task waits rather than break
+    /// it.
     pub is_preference: bool,
 }
 
@@ -52,7 +55,8 @@ pub struct Rebalance {
     pub failure: Option<FailedMove>,
 }
 
-/// The replacement of a task by one on another node. The old one serves until the new one has proved itself.
+/// The replacement of a task by one on another node. The old one serves until the new one has
+/// proved itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     pub old: TaskId,

@@ -84,8 +84,8 @@ pub fn oci_architecture(name: &str) -> &str {
     }
 }
 
-/// The aliases of [`oci_architecture`] that placement knows. The store checks placements when it applies an entry,
-/// so a new alias here would make managers of two versions disagree.
+/// The aliases of [`oci_architecture`] that placement knows. The store checks placements when it
+/// applies an entry, so a new alias here would make managers of two versions disagree.
 #[inline]
 pub fn placement_architecture(name: &str) -> &str {
     match name {

@@ -97,7 +97,8 @@ impl Check {
     /// The forms that [`Self::parse`] reads, for messages.
     pub const FORMS: &str = "http:PORT[/PATH], tcp:PORT, grpc:PORT[/SERVICE] or cmd:COMMAND";
 
-    /// Reads one of [`Self::FORMS`]. No form names a host, and none lets a line break into a request.
+    /// Reads one of [`Self::FORMS`]. No form names a host, and none lets a line break into a
+    /// request.
     pub fn parse(text: &str) -> Option<Self> {
         let is_sound = text.len() <= CHECK_BYTES_MAX && !text.contains('\0');
         let (form, rest) = text.split_once(':').filter(|_| is_sound)?;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 /// A question to a node, with its answer, its deadline and its bounds.
 ///
-/// The caller sends one [`Self::Request`]. The node sends `Result<Frame, RpcError>`: once, or many times for a stream.
+/// The caller sends one [`Self::Request`]. The node sends `Result<Frame, RpcError>`: once, or many
+/// times for a stream.
 pub trait NodeQuery: Send + Sync + 'static {
     const METHOD: Method;
     /// Whether a question that got no answer may be sent again, to the node's other address.
@@ -25,7 +26,8 @@ pub trait NodeQuery: Send + Sync + 'static {
     /// How long another node may take to answer, or to begin its stream.
     fn deadline(&self) -> Duration;
 
-    /// Whether a node that counts as down is asked too. That costs a wait, but perhaps only the leader can't reach it.
+    /// Whether a node that counts as down is asked too. That costs a wait, but perhaps only the
+    /// leader can't reach it.
     fn asks_down_node(&self) -> bool;
 
     /// What is sent to the node.

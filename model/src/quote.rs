@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The words of a user, a task, a node or another program, such as a command line or the output of a probe.
+/// The words of a user, a task, a node or another program, such as a command line or the output of
+/// a probe.
 ///
 /// It has no `Display`, so it can't slip into a text that readers get.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -1,11 +1,13 @@
-//! A manager reaches into a task on any node ([`crate::rpc::Method::Reach`]). See docs/reference/reach.md.
+//! A manager reaches into a task on any node ([`crate::rpc::Method::Reach`]). See
+//! docs/reference/reach.md.
 
 use crate::codec::Setting;
 use crate::stack_images::BuildScope;
 use crate::{ContainerId, TaskId};
 use serde::{Deserialize, Serialize};
 
-/// Names the task of a container, as Docker does. Any image or client can set it, so it proves nothing.
+/// Names the task of a container, as Docker does. Any image or client can set it, so it proves
+/// nothing.
 pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
 
 /// The node answers with one `Result<(), RpcError>`. After that the call is a tunnel.
@@ -14,9 +16,11 @@ pub struct ReachRequest {
     /// [`Target::Builder`] has none, and ignores it.
     pub task_id: TaskId,
     pub target: Target,
-    /// Who has asked the manager: the name of a login, or `USER@NODE`. The node names them in its events.
+    /// Who has asked the manager: the name of a login, or `USER@NODE`. The node names them in its
+    /// events.
     pub author: String,
-    /// Narrows a tunnel to the API. The manager records the purpose and can't see the bytes, so the node enforces it.
+    /// Narrows a tunnel to the API. The manager records the purpose and can't see the bytes, so the
+    /// node enforces it.
     #[serde(default, with = "Setting::<9, 741>")]
     pub purpose: Option<Purpose>,
 }
@@ -57,9 +61,10 @@ pub enum Target {
     Port { container_id: ContainerId, port: u16 },
     /// Docker's API, reduced to builds. Only a cluster of level 9 is sent this.
     Builder,
-    /// [`Self::Api`] for a caller who is not an admin: no exec may have more privileges than its container. Only a node of
-    /// level 9 is sent this.
+    /// [`Self::Api`] for a caller who is not an admin: no exec may have more privileges than its
+    /// container. Only a node of level 9 is sent this.
     UnprivilegedApi,
-    /// [`Self::Builder`] for the builds of one stack. A node that could not confine them can't read this.
+    /// [`Self::Builder`] for the builds of one stack. A node that could not confine them can't read
+    /// this.
     StackBuilder(BuildScope),
 }

@@ -7,13 +7,15 @@ use std::sync::Arc;
 /// Docker's label with the name of a stack.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
-/// The stack of a service, task, network, secret or volume. It decides who may see and change the object.
+/// The stack of a service, task, network, secret or volume. It decides who may see and change the
+/// object.
 ///
-/// Docker's label only asks for a stack. The store records it when the object is created, and keeps it through every
-/// update, whatever the update says.
+/// Docker's label only asks for a stack. The store records it when the object is created, and keeps
+/// it through every update, whatever the update says.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum RecordedStack {
-    /// The object is not stored yet, or the cluster is below feature level 9. Its label counts until then.
+    /// The object is not stored yet, or the cluster is below feature level 9. Its label counts
+    /// until then.
     #[default]
     Pending,
     /// The object belongs to no stack.

@@ -1,8 +1,10 @@
-//! Removes everything that may hold a password from the managers' values, for viewers and for the read-only socket.
+//! Removes everything that may hold a password from the managers' values, for viewers and for the
+//! read-only socket.
 //!
-//! Each function builds a new value from the fields that are known to be harmless. A field that is added later is
-//! therefore hidden until somebody lists it here, or else fails to compile. Labels are shown, because discovery needs
-//! them. The errors of tasks are not, because they quote commands, mount options and probes' output.
+//! Each function builds a new value from the fields that are known to be harmless. A field that is
+//! added later is therefore hidden until somebody lists it here, or else fails to compile. Labels
+//! are shown, because discovery needs them. The errors of tasks are not, because they quote
+//! commands, mount options and probes' output.
 
 use crate::automation::{Automation, Note};
 use crate::certificate::{AcmeSettings, Certificate, Issuers};
@@ -507,7 +509,8 @@ impl Redact for Secret {
 
 impl Redact for Explanation {
     fn redacted(self) -> Self {
-        // The later lines quote the message of an update, and the problems of routes and registries.
+        // The later lines quote the message of an update, and the problems of routes and
+        // registries.
         let summary = self.summary.lines().next().unwrap_or_default().to_owned();
         Self { summary, tasks: self.tasks.redacted() }
     }

@@ -1,7 +1,7 @@
 //! Names of images, read and shown exactly as Docker does it.
 //!
-//! `busybox` means `docker.io/library/busybox:latest`; the first component is a registry only if it has a dot, a
-//! colon, an upper-case letter, or is `localhost`.
+//! `busybox` means `docker.io/library/busybox:latest`; the first component is a registry only if it
+//! has a dot, a colon, an upper-case letter, or is `localhost`.
 
 use crate::digest::{Digest, DigestError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -12,7 +12,8 @@ use std::str::FromStr;
 pub const PATH_CHARS_MAX: usize = 255;
 /// Maximum length of a tag.
 pub const TAG_CHARS_MAX: usize = 128;
-/// The start of an image name in a build. `ID@DIGEST` follows: an image in one of the client's OCI layouts.
+/// The start of an image name in a build. `ID@DIGEST` follows: an image in one of the client's OCI
+/// layouts.
 pub const LAYOUT_SCHEME: &str = "oci-layout://";
 
 const DEFAULT_REGISTRY: &str = "docker.io";
@@ -190,7 +191,8 @@ pub fn check_name_or_id(text: &str) -> Result<(), ReferenceError> {
     }
 }
 
-/// Splits a name without a digest into repository and tag, as written. A registry's port is not a tag.
+/// Splits a name without a digest into repository and tag, as written. A registry's port is not a
+/// tag.
 pub fn split_tag(name: &str) -> (&str, Option<&str>) {
     match name.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => (repository, Some(tag)),
@@ -198,7 +200,8 @@ pub fn split_tag(name: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// The registry that a login address such as `https://index.docker.io/v1/` stands for; `None` is Docker Hub.
+/// The registry that a login address such as `https://index.docker.io/v1/` stands for; `None` is
+/// Docker Hub.
 pub fn registry_of_server(server: &str) -> Option<&str> {
     let bare = server.split_once("://").map_or(server, |(_, rest)| rest);
     let hub = ["", DEFAULT_REGISTRY, LEGACY_REGISTRY, "registry-1.docker.io"];
@@ -224,7 +227,8 @@ fn split_registry(text: &str) -> (&str, String) {
     (registry, remainder.to_owned())
 }
 
-/// Checks the reference grammar first, so that garbage is a format error and only a near miss is a digest error.
+/// Checks the reference grammar first, so that garbage is a format error and only a near miss is a
+/// digest error.
 fn parse_digest(text: &str) -> Result<Digest, ReferenceError> {
     let (algorithm, hex) = text.split_once(':').ok_or(ReferenceError::Format)?;
     let algorithm_ok = algorithm.split(['-', '_', '+', '.']).all(|part| {

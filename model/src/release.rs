@@ -1,6 +1,7 @@
 //! The name of a stack's version: where its code came from, and what its author has said about it.
 //!
-//! The client finds these out, so they are its claims. The leader bounds them, and decides nothing by them.
+//! The client finds these out, so they are its claims. The leader bounds them, and decides nothing
+//! by them.
 
 use crate::error::printable_bytes;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,8 @@ const MESSAGE_BYTES_MAX: usize = 200;
 /// How much of a commit's id people are shown.
 const SHORT_COMMIT_BYTES: usize = 7;
 
-/// Where a version came from. A text that is not known is empty. Readers and the receivers of alerts see all of it.
+/// Where a version came from. A text that is not known is empty. Readers and the receivers of
+/// alerts see all of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Release {
     /// The whole id of the commit.
@@ -28,7 +30,8 @@ pub struct Release {
 }
 
 impl Release {
-    /// The same release with each text on one line, within its bound, and free of control characters.
+    /// The same release with each text on one line, within its bound, and free of control
+    /// characters.
     #[must_use]
     pub fn bounded(&self) -> Self {
         let first_line = self.message.trim().lines().next().unwrap_or_default();
@@ -45,14 +48,16 @@ impl Release {
         self.commit.is_empty() && self.branch.is_empty() && self.message.is_empty()
     }
 
-    /// The beginning of the commit's id, with `-dirty` after it if the tree differed, as `git describe` writes it.
+    /// The beginning of the commit's id, with `-dirty` after it if the tree differed, as
+    /// `git describe` writes it.
     pub fn short_commit(&self) -> String {
         let start = &self.commit[..self.commit.floor_char_boundary(SHORT_COMMIT_BYTES)];
         let mark = if self.is_dirty && !start.is_empty() { "-dirty" } else { "" };
         format!("{start}{mark}")
     }
 
-    /// Whether this says more about the same content than `other`, as when changes are deployed first and committed later.
+    /// Whether this says more about the same content than `other`, as when changes are deployed
+    /// first and committed later.
     pub fn is_better_than(&self, other: &Self) -> bool {
         let is_exact = |release: &Self| !release.commit.is_empty() && !release.is_dirty;
         other.is_empty() || (is_exact(self) && !is_exact(other))
@@ -73,7 +78,8 @@ impl fmt::Display for Release {
     }
 }
 
-/// The last lines of `log` that fit into `bytes_max`, without control characters other than the line feed.
+/// The last lines of `log` that fit into `bytes_max`, without control characters other than the
+/// line feed.
 pub fn log_tail(log: &str, bytes_max: usize) -> String {
     let mut lines = Vec::new();
     let mut room = bytes_max;

@@ -11,7 +11,8 @@ pub struct RequestSubject {
     pub route: String,
     /// The name of the route's service.
     pub service: String,
-    /// The [version](crate::Task::version) of the last task that was chosen for a request. `None` if no task was.
+    /// The [version](crate::Task::version) of the last task that was chosen for a request. `None`
+    /// if no task was.
     pub version: Option<u64>,
 }
 
@@ -59,7 +60,8 @@ impl RequestCounts {
         self.responses.into_iter().fold(self.abandoned, u64::saturating_add)
     }
 
-    /// A time in milliseconds that `percent` of the requests did not exceed: the end of a bucket, or the longest time.
+    /// A time in milliseconds that `percent` of the requests did not exceed: the end of a bucket,
+    /// or the longest time.
     pub fn percentile_ms(&self, percent: u8) -> u64 {
         let all: u128 = self.durations.into_iter().map(u128::from).sum();
         let longest_ms = self.duration_max_us.div_ceil(1_000);

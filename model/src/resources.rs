@@ -28,7 +28,8 @@ pub struct ResourceRequirements {
     pub swappiness: Option<i64>,
 }
 
-/// Most named units of generic resources that a node has, and most kinds that a node has or a task reserves.
+/// Most named units of generic resources that a node has, and most kinds that a node has or a task
+/// reserves.
 pub const GENERIC_RESOURCES_MAX: usize = 256;
 
 /// A node's generic resources by kind, such as GPUs or licences.
@@ -53,7 +54,8 @@ impl GenericResource {
     }
 }
 
-/// The units that reservations use on a node. A unit that is reserved by name, `KIND=NAME`, also counts for its kind.
+/// The units that reservations use on a node. A unit that is reserved by name, `KIND=NAME`, also
+/// counts for its kind.
 pub fn generic_needs(reserved: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
     let mut needs = reserved.clone();
     for (kind, _) in reserved.keys().filter_map(|key| key.split_once('=')) {

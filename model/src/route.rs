@@ -19,13 +19,14 @@ const HOST_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 const PATH_BYTES_MAX: usize = 1_024;
 
-/// A host name in lower case without a final dot. It may begin with `*.`, which stands for exactly one label.
+/// A host name in lower case without a final dot. It may begin with `*.`, which stands for exactly
+/// one label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Host(String);
 
-/// A path that matches itself and everything below it, by whole segments: `/api` matches `/api/a` but not `/apis`.
-/// It begins with a slash, and only `/` ends with one.
+/// A path that matches itself and everything below it, by whole segments: `/api` matches `/api/a`
+/// but not `/apis`. It begins with a slash, and only `/` ends with one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PathPrefix(String);
@@ -39,8 +40,8 @@ pub struct RouteKey {
     pub only: Narrowing,
 }
 
-/// Which of the requests for a host and a path a route takes. The default is all. Only Traefik's labels set it, and only
-/// once every proxy can read it.
+/// Which of the requests for a host and a path a route takes. The default is all. Only Traefik's
+/// labels set it, and only once every proxy can read it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Narrowing {
     /// The path ends with a slash: `/api/` does not match `/api`.
@@ -55,7 +56,8 @@ pub struct Narrowing {
     pub is_plain_twin: bool,
 }
 
-/// Among the routes of Traefik's labels that match a request, the one with the highest rank gets it.
+/// Among the routes of Traefik's labels that match a request, the one with the highest rank gets
+/// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rank {
     /// The route is only for connections without TLS, and there it comes before those for HTTPS.
@@ -73,8 +75,8 @@ pub struct LabelOptions {
     pub rank: Option<Rank>,
     /// The header `Authorization` is removed after basic authentication.
     pub removes_authorization: bool,
-    /// The stack in which the service of [`RouteOptions::forward_auth`] is looked for first, in place of the route's own.
-    /// Empty: in none.
+    /// The stack in which the service of [`RouteOptions::forward_auth`] is looked for first, in
+    /// place of the route's own. Empty: in none.
     pub auth_stack: Option<String>,
     /// The first of these that changes the request's URL answers it.
     pub redirects: Vec<RegexRedirect>,
@@ -99,11 +101,12 @@ impl RegexRedirect {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteSpec {
     pub key: RouteKey,
-    /// The port of the tasks. It is not used if the route [redirects](RouteOptions::redirect). 0: no request goes to a task.
+    /// The port of the tasks. It is not used if the route [redirects](RouteOptions::redirect). 0:
+    /// no request goes to a task.
     pub port: u16,
     pub options: RouteOptions,
-    /// The name of a secret in the format of `htpasswd`. Requests need the name and the password of one of the users in
-    /// its newest version.
+    /// The name of a secret in the format of `htpasswd`. Requests need the name and the password of
+    /// one of the users in its newest version.
     pub basic_auth: Option<String>,
 }
 
@@ -112,7 +115,8 @@ pub struct RouteSpec {
 pub struct ProxySettings {
     /// Peers whose `X-Forwarded-*` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
-    /// Connections of [`Self::trusted_proxies`] begin with a header of the PROXY protocol, version 1 or 2.
+    /// Connections of [`Self::trusted_proxies`] begin with a header of the PROXY protocol, version
+    /// 1 or 2.
     pub proxy_protocol: bool,
     /// Each request is written to the access log.
     pub access_log: bool,
@@ -123,15 +127,15 @@ pub struct ProxySettings {
 pub struct RouteOptions {
     /// The task sees the path without the prefix, and the prefix in `X-Forwarded-Prefix`.
     pub strip_prefix: bool,
-    /// The prefix may end within a segment, as Traefik's does: `/admin` also matches `/admin.php`. Only Traefik's labels
-    /// set this, so that a guard covers the same requests here as there.
+    /// The prefix may end within a segment, as Traefik's does: `/admin` also matches `/admin.php`.
+    /// Only Traefik's labels set this, so that a guard covers the same requests here as there.
     pub partial_segment: bool,
     pub protocol: BackendProtocol,
     pub tls: RouteTls,
     /// The clients that may use the route; empty: all.
     pub allow: Vec<IpNet>,
-    /// Lines of `htpasswd` that stand in the spec itself, as Traefik's labels have them. They count like those of
-    /// [`RouteSpec::basic_auth`].
+    /// Lines of `htpasswd` that stand in the spec itself, as Traefik's labels have them. They count
+    /// like those of [`RouteSpec::basic_auth`].
     pub users: Vec<String>,
     pub forward_auth: Option<ForwardAuth>,
     /// Names and values that are set in every response. An empty value removes the header.
@@ -144,8 +148,8 @@ pub struct RouteOptions {
     pub redirect: Option<Host>,
     #[serde(default, with = "Added::<9, 141>")]
     pub labels: LabelOptions,
-    /// The name of a config in HTML. Its newest version is the body of the 503 while the service is scaled to zero.
-    /// Proxies get the page in place of the name.
+    /// The name of a config in HTML. Its newest version is the body of the 503 while the service is
+    /// scaled to zero. Proxies get the page in place of the name.
     #[serde(default, with = "Setting::<9, 281>")]
     pub stopped_page: Option<String>,
     #[serde(default, with = "Setting::<9, 450>")]
@@ -197,7 +201,8 @@ pub enum RouteTls {
     Off,
 }
 
-/// A server that is asked about each request. An answer of 2xx admits it, and any other goes back to the client.
+/// A server that is asked about each request. An answer of 2xx admits it, and any other goes back
+/// to the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardAuth {
     /// The name of a service of the cluster. It is reached by plain HTTP, through the mesh.
@@ -205,7 +210,8 @@ pub struct ForwardAuth {
     pub port: u16,
     /// The path and the query of the question.
     pub path: String,
-    /// Headers of the answer that are passed on to the task. The client's own headers of these names are dropped.
+    /// Headers of the answer that are passed on to the task. The client's own headers of these
+    /// names are dropped.
     pub copy_headers: Vec<String>,
 }
 
@@ -316,13 +322,14 @@ impl RouteSpec {
         Self { key, port, options: RouteOptions::default(), basic_auth: None }
     }
 
-    /// The port at which tasks get the route's requests. `None` if the proxy answers all of them itself.
+    /// The port at which tasks get the route's requests. `None` if the proxy answers all of them
+    /// itself.
     pub fn task_port(&self) -> Option<u16> {
         (self.port != 0 && self.options.redirect.is_none()).then_some(self.port)
     }
 
-    /// A route that refuses every request, so that no other route serves them. It allows only an address that no
-    /// client has, which the proxies of every version understand.
+    /// A route that refuses every request, so that no other route serves them. It allows only an
+    /// address that no client has, which the proxies of every version understand.
     pub fn closed(key: RouteKey) -> Self {
         let nobody = IpNet::from(IpAddr::from(Ipv4Addr::BROADCAST));
         let options = RouteOptions { allow: vec![nobody], ..RouteOptions::default() };

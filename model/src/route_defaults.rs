@@ -1,8 +1,8 @@
 //! How a service is updated where its spec is silent. See docs/reference/updates.md.
 //!
-//! A service with a route and no data of its own starts first, waits for the ports of its routes, and rolls back. All
-//! others have Swarm's defaults. These defaults are never written into a spec, so they come and go with the route and
-//! the data.
+//! A service with a route and no data of its own starts first, waits for the ports of its routes,
+//! and rolls back. All others have Swarm's defaults. These defaults are never written into a spec,
+//! so they come and go with the route and the data.
 
 use crate::spec::{
     FailureAction, Mount, MountKind, PublishMode, ServiceSpec, UpdateConfig, UpdateOrder,
@@ -13,7 +13,8 @@ use std::time::Duration;
 /// The default drain timeout while another task serves.
 pub const DRAIN: Duration = Duration::from_secs(30);
 
-/// The default drain timeout while no other task serves. New requests wait at the proxies for all of that time.
+/// The default drain timeout while no other task serves. New requests wait at the proxies for all
+/// of that time.
 pub const DRAIN_ALONE: Duration = Duration::from_secs(4);
 
 /// Which defaults a service has. The leader sets this with each deployment.
@@ -24,7 +25,8 @@ pub enum Defaults {
     Swarm,
     /// They depend on the routes and the data of the spec.
     BySpec {
-        /// Traefik's labels gave it a route to its tasks when it was last changed. A spec alone does not tell that.
+        /// Traefik's labels gave it a route to its tasks when it was last changed. A spec alone
+        /// does not tell that.
         has_label_routes: bool,
     },
 }
@@ -67,7 +69,8 @@ pub(crate) fn rollback(spec: &ServiceSpec) -> UpdateConfig {
     ordered(spec.rollback, update(spec).order)
 }
 
-/// With start-first, the old task stays for the whole monitor window, so a new one that fails in it leaves no gap.
+/// With start-first, the old task stays for the whole monitor window, so a new one that fails in it
+/// leaves no gap.
 fn ordered(config: UpdateConfig, default: UpdateOrder) -> UpdateConfig {
     let order = config.stated_order().unwrap_or(default);
     let monitor_ns = match order {

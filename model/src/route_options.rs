@@ -1,11 +1,13 @@
-//! The options of a route that change its requests or its responses. See docs/reference/route-options.md.
+//! The options of a route that change its requests or its responses. See
+//! docs/reference/route-options.md.
 
 use crate::ServiceId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// These say where a message ends or what becomes of its connection, which only the proxy may decide.
+/// These say where a message ends or what becomes of its connection, which only the proxy may
+/// decide.
 const FRAMING_HEADERS: [&str; 10] = [
     "connection",
     "content-length",
@@ -56,7 +58,8 @@ pub struct Cors {
     pub max_age_s: Option<u32>,
     /// When preflights are answered.
     pub stage: Stage,
-    /// As in Traefik, an empty list allows nothing, and the task's own headers for CORS stay unless they are replaced.
+    /// As in Traefik, an empty list allows nothing, and the task's own headers for CORS stay unless
+    /// they are replaced.
     pub is_from_labels: bool,
 }
 
@@ -92,7 +95,8 @@ pub struct RateLimit {
     pub stage: Stage,
 }
 
-/// Which requests count as those of one client. Only Traefik's labels choose another than the first.
+/// Which requests count as those of one client. Only Traefik's labels choose another than the
+/// first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum CountedBy {
     /// An address of IPv4, or a /64 of IPv6.
@@ -114,7 +118,8 @@ pub struct ErrorPages {
 /// Where a page for errors comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PageSource {
-    /// The name of a config in HTML. Proxies get its newest version as [`crate::ingress::ProxyRoute::error_page`].
+    /// The name of a config in HTML. Proxies get its newest version as
+    /// [`crate::ingress::ProxyRoute::error_page`].
     Config(String),
     /// Only Traefik's labels choose this.
     Service(PageService),

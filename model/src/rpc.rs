@@ -61,7 +61,8 @@ pub enum Method {
     Reach = 100,
     /// Raft: the members according to the called manager's log.
     RaftMembers = 26,
-    /// The node's history of usage, what fills its disk, or a prune. Request and answer are JSON text.
+    /// The node's history of usage, what fills its disk, or a prune. Request and answer are JSON
+    /// text.
     Resources = 80,
     /// The events that a node has kept, and new ones, as JSON texts.
     Events = 70,
@@ -87,7 +88,8 @@ pub enum Method {
     Audit = 145,
     /// How full the node's audit journals are, and how far they were sent.
     AuditState = 146,
-    /// A manager that has lost its log asks for a new Raft id ([`crate::control::RaftRejoinRequest`]).
+    /// A manager that has lost its log asks for a new Raft id
+    /// ([`crate::control::RaftRejoinRequest`]).
     RaftRejoin = 160,
     /// Raft: the leader tells a member that its log lacks an entry that it has acknowledged.
     RaftLogLost = 161,
@@ -98,8 +100,8 @@ pub enum Method {
 pub enum Access {
     /// Anyone, also without a certificate.
     Open,
-    /// A certificate that the cluster's root has signed. That proves little: it outlives a removal, and a former manager
-    /// can sign one for any id.
+    /// A certificate that the cluster's root has signed. That proves little: it outlives a removal,
+    /// and a former manager can sign one for any id.
     Certificate,
     /// The key of a node of the cluster.
     Node,
@@ -161,8 +163,8 @@ impl Method {
     pub const fn access(self) -> Access {
         match self {
             Self::Join | Self::Readmit => Access::Open,
-            // A certificate is enough, because these handlers look up the key and tell a removed node that it is
-            // removed.
+            // A certificate is enough, because these handlers look up the key and tell a removed
+            // node that it is removed.
             Self::RenewCertificate | Self::Session => Access::Certificate,
             Self::Leave
             | Self::NetFeed
@@ -227,7 +229,8 @@ pub enum ErrorCode {
     AlreadyExists,
     /// The object changed meanwhile: read again and retry.
     Conflict,
-    /// The request is not allowed in the current state, such as a demotion that would lose the quorum.
+    /// The request is not allowed in the current state, such as a demotion that would lose the
+    /// quorum.
     FailedPrecondition,
     /// The caller's role or token does not allow it.
     PermissionDenied,

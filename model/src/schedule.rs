@@ -12,15 +12,16 @@ use serde::{Deserialize, Serialize};
 /// Runs that are remembered, skipped ones included.
 const RUNS_KEPT_MAX: usize = 20;
 
-/// croner searches until the year 5000. Starting here keeps the search for a date that never occurs short, and leaves
-/// room for the 28 years after which days and weekdays repeat.
+/// croner searches until the year 5000. Starting here keeps the search for a date that never occurs
+/// short, and leaves room for the 28 years after which days and weekdays repeat.
 const CHECK_FROM: DateTime = jiff::civil::datetime(4970, 1, 1, 0, 0, 0, 0);
 
 /// The names and ranges of the fields of a crontab.
 const FIELDS: [(&str, u32, u32); 5] =
     [("minute", 0, 59), ("hour", 0, 23), ("day", 1, 31), ("month", 1, 12), ("weekday", 0, 7)];
 
-/// Local times that one search looks at: every minute of the few days that a change of offset can affect.
+/// Local times that one search looks at: every minute of the few days that a change of offset can
+/// affect.
 const CANDIDATES_MAX: usize = 5 * 24 * 60;
 
 /// When a job runs.
@@ -215,13 +216,14 @@ fn name_bad_field(fields: [&str; 5]) -> TimesError {
 
 /// The first time of `cron` in `zone` that is later than `after`. Both are Unix seconds.
 ///
-/// A local time that the clocks jump over is read by the offset before the jump, so 02:30 runs at 03:30. One that they
-/// repeat counts once, unless the job runs in every hour. croner's own rule would drop runs of some daily jobs and
-/// repeat others, so it is asked only for local times.
+/// A local time that the clocks jump over is read by the offset before the jump, so 02:30 runs at
+/// 03:30. One that they repeat counts once, unless the job runs in every hour. croner's own rule
+/// would drop runs of some daily jobs and repeat others, so it is asked only for local times.
 fn next_in_zone(cron: &Cron, after: i64, zone: &TimeZone) -> Option<i64> {
     let after = jiff::Timestamp::from_second(after).ok()?;
     let is_hourly = cron.pattern.hours.values().len() == 24;
-    // Around a change of offset, a local time that has passed by one offset is still to come by the other.
+    // Around a change of offset, a local time that has passed by one offset is still to come by the
+    // other.
     let nearby = [-24, 0, 24].map(|hours| after.checked_add(SignedDuration::from_hours(hours)));
     let least = nearby.into_iter().flatten().map(|at| zone.to_offset(at)).min()?;
     let mut best: Option<jiff::Timestamp> = None;

@@ -1,4 +1,5 @@
-//! Secrets and configs: files that the cluster keeps for tasks. A config is a secret that users may read back.
+//! Secrets and configs: files that the cluster keeps for tasks. A config is a secret that users may
+//! read back.
 
 use crate::codec::Setting;
 use crate::error::ReportedError;
@@ -10,10 +11,12 @@ use std::fmt;
 /// Maximum bytes of all files of one task. They travel in one message.
 pub const TASK_FILES_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum bytes of a secret that is given as a variable. Linux starts no program with a variable of over 128 KiB.
+/// Maximum bytes of a secret that is given as a variable. Linux starts no program with a variable
+/// of over 128 KiB.
 pub const VARIABLE_BYTES_MAX: usize = 64 << 10;
 
-/// Maximum bytes of all such variables of one task. Linux usually allows 2 MiB for all arguments and variables.
+/// Maximum bytes of all such variables of one task. Linux usually allows 2 MiB for all arguments
+/// and variables.
 pub const TASK_VARIABLES_BYTES_MAX: usize = 512 << 10;
 
 /// Secrets and configs have separate namespaces.
@@ -97,8 +100,8 @@ pub enum UnfitValue {
     TooLarge,
 }
 
-/// The value that a variable gets from a secret's data. Line ends at its end are left out, as `$(cat FILE)` does, because
-/// editors and `echo` add one that is no part of the password.
+/// The value that a variable gets from a secret's data. Line ends at its end are left out, as
+/// `$(cat FILE)` does, because editors and `echo` add one that is no part of the password.
 ///
 /// # Errors
 /// No variable can hold the data.
@@ -207,7 +210,8 @@ impl Secret {
         self.stack.name(&self.spec.labels)
     }
 
-    /// The pinned revision, or the next one that is kept. A change in place keeps no older one, so it reaches all tasks.
+    /// The pinned revision, or the next one that is kept. A change in place keeps no older one, so
+    /// it reaches all tasks.
     pub fn revision(&self, pinned: u64) -> &Revision {
         self.older.iter().find(|revision| revision.number >= pinned).unwrap_or(&self.newest)
     }

@@ -72,7 +72,8 @@ pub struct UpdateStatus {
     pub message: String,
     /// The user has paused it. A change that replaces no task does not resume it.
     pub held: bool,
-    /// The default deadline has paused it while a task with data is still starting. It goes on when that start ends.
+    /// The default deadline has paused it while a task with data is still starting. It goes on when
+    /// that start ends.
     pub awaits_start: bool,
     /// The update is held at a canary until the user promotes or aborts it.
     pub canary: Option<Canary>,
@@ -81,8 +82,8 @@ pub struct UpdateStatus {
     pub score: Option<crate::survey::Score>,
 }
 
-/// A trial of a service's spec: a few tasks run it beside all those of the last completed version, and get only a share
-/// of the requests of its routes. See docs/guides/canary.md.
+/// A trial of a service's spec: a few tasks run it beside all those of the last completed version,
+/// and get only a share of the requests of its routes. See docs/guides/canary.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Canary {
     /// The share of requests, from 1 to 100.
@@ -191,7 +192,8 @@ impl Service {
         self.update_status.as_ref()?.canary
     }
 
-    /// Whether the task runs a version that is being tried. Such a task gets requests only from the proxies.
+    /// Whether the task runs a version that is being tried. Such a task gets requests only from the
+    /// proxies.
     pub fn is_canary(&self, task: &Task) -> bool {
         self.canary().is_some_and(|canary| task.spec_version > canary.stable_version)
     }
@@ -201,7 +203,8 @@ impl Service {
         Some(history::restored(self.canary().and(self.last_good_spec())?, &self.spec))
     }
 
-    /// Whether the service has a route and no data of its own, and so gets the [defaults](route_defaults) of such a one.
+    /// Whether the service has a route and no data of its own, and so gets the
+    /// [defaults](route_defaults) of such a one.
     pub fn has_route_defaults(&self) -> bool {
         self.defaults.apply_to(&self.spec)
     }
@@ -224,8 +227,8 @@ impl Service {
         }
     }
 
-    /// How long a task that is to stop may finish the requests of its routes. `others_serve`: another task takes the new
-    /// requests meanwhile.
+    /// How long a task that is to stop may finish the requests of its routes. `others_serve`:
+    /// another task takes the new requests meanwhile.
     pub fn drain_timeout(&self, others_serve: bool) -> Duration {
         match self.spec.drain_timeout_ms {
             Some(ms) => Duration::from_millis(ms),
@@ -250,8 +253,8 @@ impl Service {
         })
     }
 
-    /// The number of the version that has [`Self::spec_version`]. The stable side of a canary is planned as a service with
-    /// the earlier count.
+    /// The number of the version that has [`Self::spec_version`]. The stable side of a canary is
+    /// planned as a service with the earlier count.
     pub fn version_of_new_tasks(&self) -> u64 {
         let is_stable_side =
             self.canary().is_some_and(|canary| self.spec_version <= canary.stable_version);
@@ -266,7 +269,8 @@ impl Service {
         if rolls_back { self.rollback_config() } else { self.update_config() }
     }
 
-    /// The monitor window of a new task. The default one grows until the readiness probe can fail within it.
+    /// The monitor window of a new task. The default one grows until the readiness probe can fail
+    /// within it.
     pub fn window_ns(&self) -> u64 {
         const SPARE_NS: u64 = 1_000_000_000;
         const GROWN_MAX_NS: u64 = 3_600_000_000_000;
@@ -281,8 +285,9 @@ impl Service {
         needed.saturating_add(SPARE_NS).min(GROWN_MAX_NS).max(window)
     }
 
-    /// A new task starts beside the old one. A named volume rules that out, and so does `--on-partition stop`, which
-    /// promises that a slot never runs twice. Under the defaults of a route, tasks may share a volume that they only read.
+    /// A new task starts beside the old one. A named volume rules that out, and so does
+    /// `--on-partition stop`, which promises that a slot never runs twice. Under the defaults of a
+    /// route, tasks may share a volume that they only read.
     pub fn starts_first(&self) -> bool {
         self.starts_first_by(&self.rollout())
     }
@@ -305,7 +310,8 @@ impl Service {
 
     /// Replaces the spec and returns the old one. The history notes whether that has `failed`.
     ///
-    /// A return to an earlier image counts as a rollback of the present one, whichever command has made it.
+    /// A return to an earlier image counts as a rollback of the present one, whichever command has
+    /// made it.
     pub fn set_spec(&mut self, spec: ServiceSpec, failed: bool, now: Timestamp) -> ServiceSpec {
         let versions = self.history.earlier.iter().map(|version| &*version.spec);
         let mut earlier = versions.chain(self.previous_spec.as_deref());
@@ -343,8 +349,8 @@ impl Service {
         (state.is_moving() || state.is_paused()).then_some(&*version.spec)
     }
 
-    /// The spec that a failed update returns to. That is the previous one, unless the service has changed again since
-    /// the update began.
+    /// The spec that a failed update returns to. That is the previous one, unless the service has
+    /// changed again since the update began.
     pub fn fallback_spec(&self) -> Option<ServiceSpec> {
         let previous = self.previous_spec.as_deref();
         match self.last_good_spec() {

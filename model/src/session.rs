@@ -1,8 +1,9 @@
 //! The dispatcher protocol: one bidirectional stream between an agent and the leader.
 //!
-//! The agent opens the stream with [`NodeMessage::Hello`]; the leader answers [`ManagerMessage::Welcome`], then a
-//! complete set of assignments, then changes. Either side may end the stream at any time; the agent then finds the
-//! leader again and starts over. Acknowledged data is never lost: statuses are repeated until acknowledged.
+//! The agent opens the stream with [`NodeMessage::Hello`]; the leader answers
+//! [`ManagerMessage::Welcome`], then a complete set of assignments, then changes. Either side may
+//! end the stream at any time; the agent then finds the leader again and starts over. Acknowledged
+//! data is never lost: statuses are repeated until acknowledged.
 
 use crate::node::{KeyDigest, NodeDescription};
 use crate::redacted::Redacted;
@@ -28,7 +29,8 @@ pub enum NodeMessage {
         /// Names of the volumes that it has.
         volumes: NodeVolumes,
     },
-    /// "I live." Sent every heartbeat period; answered by [`ManagerMessage::HeartbeatAck`], which renews the lease.
+    /// "I live." Sent every heartbeat period; answered by [`ManagerMessage::HeartbeatAck`], which
+    /// renews the lease.
     Heartbeat {
         /// Counts up; the answer repeats it, so that the lease starts when the question was sent.
         sequence: u64,
@@ -53,9 +55,11 @@ pub enum NodeMessage {
     },
     /// The last message could not be applied: send everything again.
     Resync,
-    /// The node leaves the cluster, or its daemon stops with its containers; its tasks may be replaced at once.
+    /// The node leaves the cluster, or its daemon stops with its containers; its tasks may be
+    /// replaced at once.
     Goodbye,
-    /// Asks for [`ManagerMessage::Drained`]. The node has reported that none of its tasks is ready any more.
+    /// Asks for [`ManagerMessage::Drained`]. The node has reported that none of its tasks is ready
+    /// any more.
     AwaitDrained,
 }
 
@@ -64,8 +68,8 @@ pub enum NodeMessage {
 pub struct NodeVolumes {
     /// The volumes that exist on the node, sorted.
     pub present: Vec<String>,
-    /// Those that the user has removed since the daemon started. Volumes missing for any other reason are not listed:
-    /// an unmounted disk must not cause data loss.
+    /// Those that the user has removed since the daemon started. Volumes missing for any other
+    /// reason are not listed: an unmounted disk must not cause data loss.
     pub removed: Vec<String>,
 }
 
@@ -81,8 +85,8 @@ pub enum ManagerMessage {
         fence_timeout_ms: u64,
         /// The factor that is part of these two times: see [`crate::Cluster::slowdown`].
         slowdown: u32,
-        /// Whether the cluster [closes the cloud's metadata service](crate::cluster::CloudMetadata) to tasks. It stands
-        /// here so that a node knows it before its first task.
+        /// Whether the cluster [closes the cloud's metadata service](crate::cluster::CloudMetadata)
+        /// to tasks. It stands here so that a node knows it before its first task.
         #[serde(default, with = "crate::codec::Added::<9, 104>")]
         closes_cloud_metadata: bool,
     },
@@ -106,14 +110,14 @@ pub enum ManagerMessage {
     Closed(String),
     /// The node was removed from the cluster: it must stop running the cluster's tasks.
     Removed,
-    /// The hold is in the store: the lease lasts for [`HELD_LEASE`] from when the node sent it. The node ends the hold
-    /// once no container has that deadline any more.
+    /// The hold is in the store: the lease lasts for [`HELD_LEASE`] from when the node sent it. The
+    /// node ends the hold once no container has that deadline any more.
     Held,
-    /// The roots in the node's description are outdated: a new certificate brings the right ones. Sent only during and
-    /// after a rotation of the root.
+    /// The roots in the node's description are outdated: a new certificate brings the right ones.
+    /// Sent only during and after a rotation of the root.
     Renew,
-    /// Answers [`NodeMessage::AwaitDrained`]: every node that is heard of routes by the stored statuses of this node's
-    /// tasks.
+    /// Answers [`NodeMessage::AwaitDrained`]: every node that is heard of routes by the stored
+    /// statuses of this node's tasks.
     Drained,
 }
 
@@ -123,9 +127,9 @@ pub struct ManagerPeer {
     pub node_id: NodeId,
     /// The address of the manager's control port.
     pub addr: SocketAddr,
-    /// The key that it must show. `None`: its certificate is proof enough. Lists for nodes have keys only while there
-    /// are [former managers](crate::Cluster::former_managers), so that otherwise nodes follow a restored backup to a new
-    /// machine.
+    /// The key that it must show. `None`: its certificate is proof enough. Lists for nodes have
+    /// keys only while there are [former managers](crate::Cluster::former_managers), so that
+    /// otherwise nodes follow a restored backup to a new machine.
     pub key: Option<KeyDigest>,
 }
 
@@ -169,7 +173,8 @@ pub enum AssignmentChange {
     UpdateTask(Box<Task>),
     /// The task's record is gone. The node stops the task if it runs, and forgets it.
     RemoveTask(TaskId),
-    /// Credentials for the registry of a task's image. They come before the task itself, and are never stored.
+    /// Credentials for the registry of a task's image. They come before the task itself, and are
+    /// never stored.
     RegistryAuth {
         task_id: TaskId,
         /// See [`crate::ServiceSpec::registry_auth`].

@@ -1,7 +1,8 @@
-//! User declarations: services and the tasks they are made of. Specs are written by users; we only pin the
-//! revisions of their secrets.
+//! User declarations: services and the tasks they are made of. Specs are written by users; we only
+//! pin the revisions of their secrets.
 //!
-//! Field by field these follow Docker's `ServiceSpec` (Engine API 1.51); durations are in nanoseconds, as there.
+//! Field by field these follow Docker's `ServiceSpec` (Engine API 1.51); durations are in
+//! nanoseconds, as there.
 
 use crate::network::NetworkAttachment;
 use crate::probe::{Probe, ProbeKind};
@@ -31,9 +32,11 @@ pub struct ServiceSpec {
     /// How a rollback is rolled out.
     pub rollback: UpdateConfig,
     pub endpoint: EndpointSpec,
-    /// How a node treats the tasks when it loses the managers. See [`Self::effective_on_partition`].
+    /// How a node treats the tasks when it loses the managers. See
+    /// [`Self::effective_on_partition`].
     pub on_partition: Option<OnPartition>,
-    /// Silence of a node after which this service's tasks are replaced, in milliseconds; `None`: the cluster's.
+    /// Silence of a node after which this service's tasks are replaced, in milliseconds; `None`:
+    /// the cluster's.
     pub down_limit_ms: Option<u64>,
     /// The services that its tasks run near or apart from, those of `near` first.
     pub affinities: Vec<crate::placement::Affinity>,
@@ -41,8 +44,9 @@ pub struct ServiceSpec {
     pub auto_rebalance: bool,
     /// How long a node must be stable before tasks are moved to it. `None`: the default.
     pub rebalance_after_ms: Option<u64>,
-    /// Credentials for the registry of the image, as clients send them (`X-Registry-Auth`). They travel to the nodes of
-    /// the service's tasks, are kept on no disk but encrypted in Raft's, and are never shown.
+    /// Credentials for the registry of the image, as clients send them (`X-Registry-Auth`). They
+    /// travel to the nodes of the service's tasks, are kept on no disk but encrypted in Raft's, and
+    /// are never shown.
     pub registry_auth: Option<Redacted<String>>,
     /// The user has set [`Self::rollback`]. Otherwise rollbacks go by [`Self::update`].
     pub has_rollback: bool,
@@ -50,12 +54,14 @@ pub struct ServiceSpec {
     pub job: Option<Job>,
     /// The job runs at these times, and not when it is created or changed.
     pub schedule: Option<Schedule>,
-    /// An update that makes no progress for this long has failed. `None`: the default; zero: no deadline.
+    /// An update that makes no progress for this long has failed. `None`: the default; zero: no
+    /// deadline.
     pub update_deadline_ms: Option<u64>,
     /// Requests neither roll an update back nor abort a canary.
     #[serde(default, with = "crate::codec::Setting::<9, 260>")]
     pub ignores_requests: bool,
-    /// A canary is promoted once it has served for this many milliseconds, if its requests are enough and no worse.
+    /// A canary is promoted once it has served for this many milliseconds, if its requests are
+    /// enough and no worse.
     #[serde(default, with = "crate::codec::Setting::<9, 261>")]
     pub promote_after_ms: Option<u64>,
     /// The leader chooses the replicas of [`Self::mode`].
@@ -65,15 +71,18 @@ pub struct ServiceSpec {
     pub omitted: OmittedSections,
     /// Sorted by key. The store adds those of Traefik's labels.
     pub routes: Vec<crate::route::RouteSpec>,
-    /// Settings for the volumes that its tasks mount, by the name in the mount. A change of them replaces no task.
+    /// Settings for the volumes that its tasks mount, by the name in the mount. A change of them
+    /// replaces no task.
     pub volumes: std::collections::BTreeMap<String, crate::storage::policy::VolumePolicy>,
-    /// How long a task that is to stop may finish the requests of its routes. See [`crate::Service::drain_timeout`].
+    /// How long a task that is to stop may finish the requests of its routes. See
+    /// [`crate::Service::drain_timeout`].
     #[serde(default, with = "crate::codec::Setting::<9, 222>")]
     pub drain_timeout_ms: Option<u64>,
 }
 
-/// The optional sections of Docker's spec that the user did not send. This changes nothing about the tasks. Docker
-/// answers with a spec as it was sent, and tools rely on that both for an absent section and for an empty one.
+/// The optional sections of Docker's spec that the user did not send. This changes nothing about
+/// the tasks. Docker answers with a spec as it was sent, and tools rely on that both for an absent
+/// section and for an empty one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OmittedSections {
     pub endpoint: bool,
@@ -136,7 +145,8 @@ pub struct TaskSpec {
     pub network_options: BTreeMap<NetworkId, Labels>,
     /// Networks of the cluster that each node has its own instance of.
     pub local_networks: Vec<crate::network::LocalAttachment>,
-    /// Units that it reserves of its node's generic resources, by kind. `KIND=NAME` is that very unit.
+    /// Units that it reserves of its node's generic resources, by kind. `KIND=NAME` is that very
+    /// unit.
     pub generic_resources: BTreeMap<String, u64>,
     /// Decides whether the task is in rotation, in place of the health check.
     pub readiness: Option<Probe>,
@@ -212,7 +222,8 @@ pub struct ContainerSpec {
     pub no_new_privileges: bool,
     /// Secrets and configs.
     pub secrets: Vec<SecretRef>,
-    /// The values of `--security-opt`, such as `seccomp=…`, `apparmor=unconfined` or `label=disable`.
+    /// The values of `--security-opt`, such as `seccomp=…`, `apparmor=unconfined` or
+    /// `label=disable`.
     pub security_options: Vec<String>,
     pub privileged: bool,
     /// The values of `--device`. See [`crate::device::Device`].
@@ -222,7 +233,8 @@ pub struct ContainerSpec {
     /// The container's weight when containers compete for a node's CPUs. Zero means 1024.
     pub cpu_shares: u16,
     pub image_mounts: Vec<crate::mount::ImageMount>,
-    /// The container reaches the cloud's metadata service even if the cluster [closes it](crate::cluster::CloudMetadata).
+    /// The container reaches the cloud's metadata service even if the cluster
+    /// [closes it](crate::cluster::CloudMetadata).
     #[serde(default, with = "crate::codec::Setting::<9, 103>")]
     pub cloud_metadata: bool,
 }
@@ -265,7 +277,8 @@ pub enum MountKind {
     Bind {
         /// Absolute path on the host.
         source: String,
-        /// Mount propagation: `private`, `rprivate`, `shared`, `rshared`, `slave`, `rslave`; empty: `rprivate`.
+        /// Mount propagation: `private`, `rprivate`, `shared`, `rshared`, `slave`, `rslave`; empty:
+        /// `rprivate`.
         propagation: String,
     },
     /// A named volume, or an anonymous one when the name is empty.
@@ -317,8 +330,8 @@ pub enum RestartCondition {
     Any,
 }
 
-/// Restart settings of a task. An absent field is not "zero": it leaves the choice to local repair (at once, with
-/// back-off, without limit).
+/// Restart settings of a task. An absent field is not "zero": it leaves the choice to local repair
+/// (at once, with back-off, without limit).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RestartPolicy {
     pub condition: RestartCondition,
@@ -401,7 +414,8 @@ pub struct UpdateConfig {
     pub max_failure_permille: u32,
     /// Whether the old task stops or the new one starts first.
     pub order: UpdateOrder,
-    /// The user has written `stop-first`. Otherwise that order only stands for the [default](crate::route_defaults).
+    /// The user has written `stop-first`. Otherwise that order only stands for the
+    /// [default](crate::route_defaults).
     #[serde(default, with = "crate::codec::Added::<9, 220>")]
     pub states_stop_first: bool,
     /// The user has written `pause`. Otherwise that action only stands for the default.
@@ -427,7 +441,8 @@ impl UpdateConfig {
         is_stated.then_some(self.failure_action)
     }
 
-    /// The same settings as 0.1.0 stores them, which can't tell `stop-first` and `pause` from silence.
+    /// The same settings as 0.1.0 stores them, which can't tell `stop-first` and `pause` from
+    /// silence.
     #[must_use]
     pub const fn unstated(self) -> Self {
         Self { states_stop_first: false, states_pause: false, ..self }
@@ -516,8 +531,8 @@ pub struct PortConfig {
 pub struct EndpointSpec {
     pub mode: EndpointMode,
     pub ports: Vec<PortConfig>,
-    /// Connections of one client go to one task until it has been silent for this many seconds; `None`: each connection
-    /// goes to any task.
+    /// Connections of one client go to one task until it has been silent for this many seconds;
+    /// `None`: each connection goes to any task.
     pub sticky_s: Option<u32>,
 }
 
@@ -588,7 +603,8 @@ impl TaskSpec {
         self.container.secrets.iter().any(|used| used.is_variable && used.id == id)
     }
 
-    /// The spec itself names a health check or a readiness probe. Only the nodes know whether the image has a check.
+    /// The spec itself names a health check or a readiness probe. Only the nodes know whether the
+    /// image has a check.
     pub fn has_health_check(&self) -> bool {
         let kind = self.container.healthcheck.as_ref().and_then(|check| check.test.first());
         self.readiness.is_some() || kind.is_some_and(|kind| kind != "NONE")
@@ -642,15 +658,16 @@ impl ServiceSpec {
         }
     }
 
-    /// The partition policy in force. The default is `keep`, also with a named volume: the volume binds its slot to one
-    /// node, so no second copy can start elsewhere, and stopping the task would protect nothing. Only the one writer of
-    /// a shared volume is fenced by default, because it could not move otherwise.
+    /// The partition policy in force. The default is `keep`, also with a named volume: the volume
+    /// binds its slot to one node, so no second copy can start elsewhere, and stopping the task
+    /// would protect nothing. Only the one writer of a shared volume is fenced by default, because
+    /// it could not move otherwise.
     pub fn effective_on_partition(&self) -> OnPartition {
         self.on_partition_with(&[])
     }
 
-    /// Whether its tasks may be reached through the ingress network: by published ports, or by routes if they have no
-    /// other network.
+    /// Whether its tasks may be reached through the ingress network: by published ports, or by
+    /// routes if they have no other network.
     pub fn needs_ingress_network(&self) -> bool {
         self.endpoint.has_ingress_ports()
             || (!self.routes.is_empty() && self.task.networks.is_empty())

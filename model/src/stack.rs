@@ -1,8 +1,9 @@
 //! Stacks: the versions that users have deployed, and how far the newest has come.
 //!
-//! A version is a row of [`StackPart`]s, because it may not fit into one Raft entry. Parts have no effect until the
-//! [`Stack`] names their deployment, and that one write makes the whole version count. An object belongs to the stack
-//! that the store has [recorded](crate::RecordedStack) for it.
+//! A version is a row of [`StackPart`]s, because it may not fit into one Raft entry. Parts have no
+//! effect until the [`Stack`] names their deployment, and that one write makes the whole version
+//! count. An object belongs to the stack that the store has [recorded](crate::RecordedStack) for
+//! it.
 
 use crate::codec::{Added, Setting};
 use crate::redacted::Redacted;
@@ -19,8 +20,9 @@ use std::sync::Arc;
 /// Maximum encoded bytes of the items of one version.
 pub const STACK_BYTES_MAX: u64 = 64 << 20;
 
-/// The label by which a preview knows the volumes that it has made itself. Its value is the id of the [`Stack`]. A volume
-/// gets labels only when it is created, so one that was there before never has it.
+/// The label by which a preview knows the volumes that it has made itself. Its value is the id of
+/// the [`Stack`]. A volume gets labels only when it is created, so one that was there before never
+/// has it.
 pub const PREVIEW_LABEL: &str = "shoal.preview";
 
 /// Limits of the items in one request, and so in one Raft entry. A larger item travels alone.
@@ -41,8 +43,9 @@ pub struct Stack {
     pub earlier: Vec<StackVersion>,
     /// The state of the deployment of [`Self::current`].
     pub deployment: Deployment,
-    /// Services whose dependency with `restart: true` got new tasks, each with its `force_update` at that time. The
-    /// restart is due until that number has grown, also if it takes another deployment.
+    /// Services whose dependency with `restart: true` got new tasks, each with its `force_update`
+    /// at that time. The restart is due until that number has grown, also if it takes another
+    /// deployment.
     pub due_restarts: BTreeMap<ServiceId, u64>,
     /// Set if the stack is a preview. That is decided when the stack is created, and never changes.
     #[serde(default, with = "Setting::<9, 760>")]
@@ -118,19 +121,23 @@ pub struct Deployment {
     pub pruned: Vec<String>,
     /// Why a network, secret or config could not be written. No service is released then.
     pub error: Option<String>,
-    /// Set once the deployment goes back. It then releases and prunes nothing more, and ends as failed.
+    /// Set once the deployment goes back. It then releases and prunes nothing more, and ends as
+    /// failed.
     #[serde(default, with = "Added::<9, 241>")]
     pub reversal: Option<Reversal>,
-    /// The name of the first one-off job that this deployment has run to completion, such as a migration.
+    /// The name of the first one-off job that this deployment has run to completion, such as a
+    /// migration.
     #[serde(default, with = "Added::<9, 242>")]
     pub completed_job: Option<String>,
     /// It has a meaning only with [`DeployOptions::canary`].
     #[serde(default, with = "Added::<9, 243>")]
     pub canary_stage: CanaryStage,
-    /// Somebody who is no admin has made it. Each of its steps is then held to what a deployer of the stack may do.
+    /// Somebody who is no admin has made it. Each of its steps is then held to what a deployer of
+    /// the stack may do.
     #[serde(default, with = "Setting::<9, 635>")]
     pub is_confined: bool,
-    /// If it is confined, the allowed patterns that its images matched. No registry has confirmed that those are public.
+    /// If it is confined, the allowed patterns that its images matched. No registry has confirmed
+    /// that those are public.
     #[serde(default, with = "Added::<9, 802>")]
     pub image_allowances: Vec<String>,
 }
@@ -148,7 +155,8 @@ pub struct Reversal {
 pub enum CanaryStage {
     #[default]
     Starting,
-    /// The canaries of all services have become ready. The deployment waits for a decision, without a timeout.
+    /// The canaries of all services have become ready. The deployment waits for a decision, without
+    /// a timeout.
     Ready,
     /// The decision is made, and the canaries of the services are still to be promoted.
     Promoting,
@@ -165,10 +173,12 @@ pub struct DeployOptions {
     pub eager: bool,
     /// The deployment fails if it has not ended after this long.
     pub timeout_ms: Option<u64>,
-    /// Try the version on this percentage of the requests, from 1 to 100, until it is promoted or aborted.
+    /// Try the version on this percentage of the requests, from 1 to 100, until it is promoted or
+    /// aborted.
     #[serde(default, with = "Setting::<9, 244>")]
     pub canary: Option<u8>,
-    /// Makes a new stack a preview with this lifetime. `None` leaves a preview the lifetime that it has.
+    /// Makes a new stack a preview with this lifetime. `None` leaves a preview the lifetime that it
+    /// has.
     #[serde(default, with = "Setting::<9, 761>")]
     pub expires_after_ms: Option<u64>,
 }
@@ -179,8 +189,8 @@ pub struct Member {
     pub name: String,
     /// `None` until the service exists.
     pub id: Option<ServiceId>,
-    /// How many earlier specs the service had at the commit, which shows a change by somebody else. `None`: the
-    /// service did not exist.
+    /// How many earlier specs the service had at the commit, which shows a change by somebody else.
+    /// `None`: the service did not exist.
     pub earlier_specs: Option<u64>,
     pub stage: Stage,
     /// `None` while the deployment has not changed the service.
@@ -284,14 +294,16 @@ pub enum Content {
     Service(Box<StackService>),
     /// The name of a service of another profile, which pruning leaves alone.
     Disabled(String),
-    /// The end of the logs of the version's builds, for those who may deploy. The leader adds it, from feature level 9 on.
+    /// The end of the logs of the version's builds, for those who may deploy. The leader adds it,
+    /// from feature level 9 on.
     BuildLog(Redacted<String>),
 }
 
 /// A network that services of the stack use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackNetwork {
-    /// The id in the specs of this version. If the network has another one by then, it is found by its name.
+    /// The id in the specs of this version. If the network has another one by then, it is found by
+    /// its name.
     pub id: NetworkId,
     pub spec: NetworkSpec,
     /// Whether the network must exist already. If so, only its name counts.
@@ -323,7 +335,8 @@ pub enum SecretData {
 /// A service of the stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackService {
-    /// Refers to secrets and configs by name. Without registry credentials, the service keeps those that it has.
+    /// Refers to secrets and configs by name. Without registry credentials, the service keeps those
+    /// that it has.
     pub spec: ServiceSpec,
     /// The file gives no number, so a service that exists keeps its own.
     pub keeps_replicas: bool,
@@ -357,7 +370,8 @@ impl Stack {
         self.earlier.iter().chain([&self.current])
     }
 
-    /// The percentage of the requests that the deployment's canary gets, until it is promoted or aborted.
+    /// The percentage of the requests that the deployment's canary gets, until it is promoted or
+    /// aborted.
     pub fn undecided_canary(&self) -> Option<u8> {
         let deployment = &self.deployment;
         let is_undecided = self.current.state.is_running()
@@ -447,8 +461,8 @@ impl Item {
     }
 }
 
-/// Splits items into pieces that each fit into a request. Returns those that are staged first, and the last one, which
-/// travels with the commit.
+/// Splits items into pieces that each fit into a request. Returns those that are staged first, and
+/// the last one, which travels with the commit.
 pub fn pieces(items: Vec<Item>) -> (Vec<Vec<Item>>, Vec<Item>) {
     let mut staged = Vec::new();
     let mut open = Vec::new();

@@ -1,7 +1,8 @@
-//! The images that belong to a stack, and the others that it may use. See docs/reference/images-of-stacks.md.
+//! The images that belong to a stack, and the others that it may use. See
+//! docs/reference/images-of-stacks.md.
 //!
-//! What is built for a stack is named `stack.invalid/STACK/NAME`. No registry can have such a name, and no name belongs
-//! to two stacks.
+//! What is built for a stack is named `stack.invalid/STACK/NAME`. No registry can have such a name,
+//! and no name belongs to two stacks.
 
 use crate::Timestamp;
 use crate::digest::Digest;
@@ -9,11 +10,13 @@ use crate::reference::{Reference, ReferenceError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The registry in the names of the images of stacks. RFC 6761 promises that it never has an address.
+/// The registry in the names of the images of stacks. RFC 6761 promises that it never has an
+/// address.
 pub const REGISTRY: &str = "stack.invalid";
 
-/// The field of an image's configuration with the stack that it was built for. The image's digests cover it, so knowing
-/// a digest does not help another stack to give the image one of its own names.
+/// The field of an image's configuration with the stack that it was built for. The image's digests
+/// cover it, so knowing a digest does not help another stack to give the image one of its own
+/// names.
 pub const STACK_FIELD: &str = "shoal.stack";
 
 /// The stack that a build is confined to.
@@ -71,7 +74,8 @@ pub fn stack_of(name: &Reference) -> Option<&str> {
     name.path().split('/').next().filter(|_| name.registry() == REGISTRY)
 }
 
-/// The name that an image gets if it is built for `stack` as `name`. A name of that stack stays as it is.
+/// The name that an image gets if it is built for `stack` as `name`. A name of that stack stays as
+/// it is.
 ///
 /// # Errors
 /// The result is not a name, as for a stack with capital letters.
@@ -87,15 +91,16 @@ pub fn name_in(stack: &str, name: &Reference) -> Result<Reference, ReferenceErro
     if stack_of(&own) == Some(stack) { Ok(own) } else { Err(ReferenceError::Format) }
 }
 
-/// Reads the name of an image. `None`: the text is not a name, or a node could take it for the start of an id.
+/// Reads the name of an image. `None`: the text is not a name, or a node could take it for the
+/// start of an id.
 pub fn parse_unambiguous(text: &str) -> Option<Reference> {
     let digits = text.strip_prefix("sha256:").unwrap_or(text);
     let is_id = digits.bytes().all(|byte| byte.is_ascii_hexdigit()) || text.starts_with("sha512:");
     Reference::parse(text).ok().filter(|_| !is_id)
 }
 
-/// Whether `pattern` covers the repository of `name`. A pattern is a repository, or the start of one followed by `*`.
-/// Only a pattern that begins with [`REGISTRY`] covers the images of stacks.
+/// Whether `pattern` covers the repository of `name`. A pattern is a repository, or the start of
+/// one followed by `*`. Only a pattern that begins with [`REGISTRY`] covers the images of stacks.
 pub fn matches(pattern: &str, name: &Reference) -> bool {
     if stack_of(name).is_some() && !pattern.starts_with(REGISTRY) {
         return false;

@@ -1,8 +1,8 @@
 //! Surveys: how the leader learns which requests fail, while it judges a version or doubts a route.
 //!
-//! The leader sends each proxy a [`Survey`] again and again. The proxy answers with what it has counted since the survey
-//! before, so the numbers of two versions always cover the same time. An answer has no address and no URL, and its size does
-//! not depend on what visitors send.
+//! The leader sends each proxy a [`Survey`] again and again. The proxy answers with what it has
+//! counted since the survey before, so the numbers of two versions always cover the same time. An
+//! answer has no address and no URL, and its size does not depend on what visitors send.
 
 use crate::route::RouteKey;
 use crate::{ServiceId, TaskId};
@@ -44,7 +44,8 @@ pub struct Compared {
     pub serial: u64,
     /// The service has had a visitor in the last seconds, also before the first survey.
     pub is_visited: bool,
-    /// Each attempt counts, so a request that was repeated elsewhere still counts against the task that failed it.
+    /// Each attempt counts, so a request that was repeated elsewhere still counts against the task
+    /// that failed it.
     pub tallies: Versions<Tally>,
 }
 
@@ -55,7 +56,8 @@ pub struct Versions<T> {
     pub new: T,
 }
 
-/// The requests of a route or a version. Each request of a visitor is in one bucket of `clients`, and in one of `paths`.
+/// The requests of a route or a version. Each request of a visitor is in one bucket of `clients`,
+/// and in one of `paths`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Tally {
     pub clients: [Counts; BUCKETS],
@@ -64,7 +66,8 @@ pub struct Tally {
     pub probes: Counts,
 }
 
-/// Some requests. One is counted when it is sent and again when it ends, which may be in a later survey. Sums saturate.
+/// Some requests. One is counted when it is sent and again when it ends, which may be in a later
+/// survey. Sums saturate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counts {
     pub sent: u64,
@@ -120,7 +123,8 @@ impl Counts {
         self.served.saturating_add(self.failed)
     }
 
-    /// The requests that have ended, and those that still wait for an answer or were given up by their client.
+    /// The requests that have ended, and those that still wait for an answer or were given up by
+    /// their client.
     pub fn total(self) -> u64 {
         self.sent.max(self.ended())
     }
@@ -132,7 +136,8 @@ impl std::iter::Sum for Counts {
     }
 }
 
-/// `the new version failed 9 of 9 requests, while the old one failed 0 of 11`, and the same for the probes if there were any.
+/// `the new version failed 9 of 9 requests, while the old one failed 0 of 11`, and the same for the
+/// probes if there were any.
 impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |counts: &Counts| format!("{} of {}", counts.failed, counts.ended());

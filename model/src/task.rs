@@ -42,7 +42,8 @@ pub enum TaskState {
     Rejected,
     /// Desired only: stop, then delete the record.
     Remove,
-    /// The task's node has been unreachable for so long that the task's outcome will never be known.
+    /// The task's node has been unreachable for so long that the task's outcome will never be
+    /// known.
     Orphaned,
 }
 
@@ -135,7 +136,8 @@ pub enum ExitCause {
     Program,
     /// The kernel killed the container for lack of memory.
     OutOfMemory,
-    /// The node found the container unhealthy or could not start it. [`ExitRecord::reason`] says which.
+    /// The node found the container unhealthy or could not start it. [`ExitRecord::reason`] says
+    /// which.
     Faulty,
     /// The container was fenced, or its daemon or machine went down. The program is not to blame.
     Interrupted,
@@ -274,11 +276,11 @@ pub struct TaskStatus {
     pub ports: Vec<PortConfig>,
     /// Why the task has no node. The list is empty once it has one.
     pub refusals: Vec<Refusal>,
-    /// Bytes of images that its node has received while the task was being prepared. Only its growth matters: it tells
-    /// a slow pull from one that is stuck.
+    /// Bytes of images that its node has received while the task was being prepared. Only its
+    /// growth matters: it tells a slow pull from one that is stuck.
     pub pulled_bytes: u64,
-    /// The anonymous volumes that the image of its newest container has put inside its named ones, at most
-    /// [`NESTED_VOLUMES_MAX`].
+    /// The anonymous volumes that the image of its newest container has put inside its named ones,
+    /// at most [`NESTED_VOLUMES_MAX`].
     #[serde(default, with = "Added::<9, 62>")]
     pub nested_volumes: Vec<NestedVolume>,
     /// Its container runs, and only its [`Task::route_ports`] keep it from being ready.
@@ -289,7 +291,8 @@ pub struct TaskStatus {
 /// Maximum length of [`TaskStatus::nested_volumes`].
 pub const NESTED_VOLUMES_MAX: usize = 8;
 
-/// An anonymous volume that an image declares inside a named volume. What is written there is not in the named one.
+/// An anonymous volume that an image declares inside a named volume. What is written there is not
+/// in the named one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NestedVolume {
     /// The absolute path in the container.
@@ -299,7 +302,8 @@ pub struct NestedVolume {
 }
 
 impl TaskStatus {
-    /// The message of a task that has left the rotation after its monitor window. Managers read it: it is frozen.
+    /// The message of a task that has left the rotation after its monitor window. Managers read it:
+    /// it is frozen.
     pub const UNREADY: &str = "not ready";
     /// The message of such a task when it is back. Frozen too.
     pub const READY_AGAIN: &str = "ready again";
@@ -308,18 +312,21 @@ impl TaskStatus {
     /// The error of a task that runs and does not serve begins so. Frozen too.
     pub const UNREADY_BECAUSE: &str = "not ready: ";
 
-    /// Whether the task has neither crashed nor left the rotation. Such a task that is not ready is still starting.
+    /// Whether the task has neither crashed nor left the rotation. Such a task that is not ready is
+    /// still starting.
     pub fn has_had_no_fault(&self) -> bool {
         !self.has_flapped() && !self.exits.iter().any(ExitRecord::is_crash)
     }
 
-    /// Whether the container has left the rotation before. If so, its monitor window is over, however new the status.
+    /// Whether the container has left the rotation before. If so, its monitor window is over,
+    /// however new the status.
     pub fn has_flapped(&self) -> bool {
         self.message == Self::UNREADY || self.message == Self::READY_AGAIN
     }
 }
 
-/// Maximum number of exits that a status carries. The node keeps as many ended containers of a task, for their logs.
+/// Maximum number of exits that a status carries. The node keeps as many ended containers of a
+/// task, for their logs.
 pub const EXITS_KEPT_MAX: usize = 5;
 
 /// A volume that a task mounts on its node.
@@ -328,7 +335,8 @@ pub struct VolumeAttachment {
     pub volume_id: VolumeId,
     /// The volume's name on the node.
     pub name: String,
-    /// Whether the volume has existed before. If so, and the node does not find it, the task is rejected.
+    /// Whether the volume has existed before. If so, and the node does not find it, the task is
+    /// rejected.
     pub must_exist: bool,
 }
 
@@ -359,8 +367,8 @@ pub struct Task {
     pub volumes: Vec<VolumeAttachment>,
     /// The task's addresses in networks across hosts, filled in when it is assigned to a node.
     pub endpoints: Vec<Endpoint>,
-    /// How long an update watches the task once it serves. Until that is over, its first bad end is a failure of the
-    /// update: there is no local repair.
+    /// How long an update watches the task once it serves. Until that is over, its first bad end is
+    /// a failure of the update: there is no local repair.
     pub monitor_ns: Option<u64>,
     /// The task does not start before this time. The restart policy's delay sets it.
     pub not_before: Option<Timestamp>,
@@ -368,19 +376,21 @@ pub struct Task {
     pub of_job: bool,
     /// Kind and name of its named generic resources, filled in with the node.
     pub named_resources: Vec<(String, String)>,
-    /// When it last came closer to serving for the first time, by the managers' clock. Set by the store.
+    /// When it last came closer to serving for the first time, by the managers' clock. Set by the
+    /// store.
     pub advanced_at: Option<Timestamp>,
-    /// Its service had routes when the task was made, so it needs an address that proxies can reach.
+    /// Its service had routes when the task was made, so it needs an address that proxies can
+    /// reach.
     pub routed: bool,
     /// Set if the task runs one command for a client, and is no replica of its service.
     #[serde(default, with = "Setting::<9, 321>")]
     pub one_off: Option<OneOff>,
-    /// Each new container of the task is ready only once it takes connections at these TCP ports, which are sorted. Unless
-    /// an update watches the task, one of them is enough.
+    /// Each new container of the task is ready only once it takes connections at these TCP ports,
+    /// which are sorted. Unless an update watches the task, one of them is enough.
     #[serde(default, with = "Added::<9, 224>")]
     pub route_ports: Vec<u16>,
-    /// The [number of the service's version](crate::history::SpecVersion::number) that the task was made from. It is 0
-    /// if the task was made below feature level 9.
+    /// The [number of the service's version](crate::history::SpecVersion::number) that the task was
+    /// made from. It is 0 if the task was made below feature level 9.
     #[serde(default, with = "Added::<9, 283>")]
     pub version: u64,
     /// Set by the store. Read it with [`Self::stack`].
@@ -394,7 +404,8 @@ impl Task {
         self.stack.name(&self.spec.container.labels)
     }
 
-    /// The name of its container and in `service ps`: `web.3`, `web.<node id>`, or `web.run` for a one-off task.
+    /// The name of its container and in `service ps`: `web.3`, `web.<node id>`, or `web.run` for a
+    /// one-off task.
     pub fn name(&self) -> String {
         match (self.slot, self.node_id) {
             _ if self.one_off.is_some() => format!("{}.run", self.service_name),
@@ -403,7 +414,8 @@ impl Task {
         }
     }
 
-    /// Needs an address in a network across hosts: it names some, has routes, or publishes a port on every node.
+    /// Needs an address in a network across hosts: it names some, has routes, or publishes a port
+    /// on every node.
     pub fn needs_network(&self) -> bool {
         !self.spec.networks.is_empty()
             || self.routed

@@ -1,10 +1,11 @@
-//! Placeholders in the environment, the host name and the mounts of a service: `{{.Task.Slot}}`, in Docker's words.
+//! Placeholders in the environment, the host name and the mounts of a service: `{{.Task.Slot}}`, in
+//! Docker's words.
 //!
-//! A short spec can name a long value many times. So every public function expands a whole spec or file under one
-//! budget, and none expands a single text.
+//! A short spec can name a long value many times. So every public function expands a whole spec or
+//! file under one budget, and none expands a single text.
 //!
-//! A text of placeholders alone is filled in piece by piece, some of them only when its task has a node. Any other
-//! text, and every file, is run as a template of Go.
+//! A text of placeholders alone is filled in piece by piece, some of them only when its task has a
+//! node. Any other text, and every file, is run as a template of Go.
 
 pub use crate::go_template::TemplateFailure;
 
@@ -22,8 +23,8 @@ const CLOSE: &str = "}}";
 /// Bytes of all values that the placeholders of one task's spec stand for: 1 MiB.
 pub const VALUES_BYTES_MAX: usize = 1 << 20;
 
-/// The bound in [`for_node`], which is a rule of the store. No spec of 1 MiB reaches it with host names of ordinary
-/// length, so managers without this bound decide alike.
+/// The bound in [`for_node`], which is a rule of the store. No spec of 1 MiB reaches it with host
+/// names of ordinary length, so managers without this bound decide alike.
 const NODE_VALUES_BYTES_MAX: usize = 4 << 20;
 
 /// The longest host name of Linux, which stands in for a text of a node that is not known yet.
@@ -32,10 +33,12 @@ const NODE_TEXT_BYTES: usize = 64;
 /// The digits of the highest slot.
 const SLOT_BYTES: usize = 6;
 
-/// The budget of one templated file. A secret that it includes is paid for three times: read, passed on and written.
+/// The budget of one templated file. A secret that it includes is paid for three times: read,
+/// passed on and written.
 const FILE_BUDGET_BYTES: usize = 4 * TASK_FILES_BYTES_MAX;
 
-/// The budget of a template in a spec, on top of [`TEXT_BUDGET_FACTOR`] times its text and the labels that it can read.
+/// The budget of a template in a spec, on top of [`TEXT_BUDGET_FACTOR`] times its text and the
+/// labels that it can read.
 const TEXT_BUDGET_BYTES: usize = 8 << 10;
 const TEXT_BUDGET_FACTOR: usize = 8;
 
@@ -114,7 +117,8 @@ pub enum TemplateError {
     VolumeName { name: String },
 }
 
-/// The values of a spec's placeholders exceed their budget, or a template fails with the values of one task.
+/// The values of a spec's placeholders exceed their budget, or a template fails with the values of
+/// one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooLarge;
 
@@ -226,7 +230,8 @@ impl<'a> Placeholder<'a> {
     }
 }
 
-/// Splits `text` into pieces of plain text, each with the placeholder that follows it, as parsed and as written.
+/// Splits `text` into pieces of plain text, each with the placeholder that follows it, as parsed
+/// and as written.
 fn pieces(text: &str) -> Result<Vec<Piece<'_>>, UnknownPlaceholder> {
     let mut pieces = Vec::new();
     let mut rest = text;
@@ -249,9 +254,11 @@ type Piece<'a> = (&'a str, Option<(Placeholder<'a>, &'a str)>);
 struct Budget(usize);
 
 impl Budget {
-    /// Runs a text that is more than placeholders. Those of `.Node` stay as they are, for [`for_node`].
+    /// Runs a text that is more than placeholders. Those of `.Node` stay as they are, for
+    /// [`for_node`].
     ///
-    /// The budget is charged the most that the text could add, so [`added_bytes`] holds whichever branch a task takes.
+    /// The budget is charged the most that the text could add, so [`added_bytes`] holds whichever
+    /// branch a task takes.
     fn run(
         &mut self,
         text: &str,
@@ -270,8 +277,9 @@ impl Budget {
         Ok(String::from_utf8_lossy(&made?).into_owned())
     }
 
-    /// Replaces the placeholders for which `value` has a value. A text that is more than placeholders is run if there
-    /// are `labels`. Otherwise it stays as it is: it is the result of an earlier round.
+    /// Replaces the placeholders for which `value` has a value. A text that is more than
+    /// placeholders is run if there are `labels`. Otherwise it stays as it is: it is the result of
+    /// an earlier round.
     fn fill<'a>(
         &mut self,
         texts: impl Iterator<Item = &'a mut String>,
@@ -303,9 +311,11 @@ impl Budget {
     }
 }
 
-/// The container that `task` would have if it were made from the service's present spec; `None`: that spec's own.
+/// The container that `task` would have if it were made from the service's present spec; `None`:
+/// that spec's own.
 ///
-/// `node` fills in the volumes of a task that has its node from the start. Its other placeholders stay for [`for_node`].
+/// `node` fills in the volumes of a task that has its node from the start. Its other placeholders
+/// stay for [`for_node`].
 ///
 /// # Errors
 /// The values have more than [`VALUES_BYTES_MAX`].
@@ -327,7 +337,8 @@ pub fn remade(
     Ok(Some(made))
 }
 
-/// Fills in the values that are known once a task has its node; `None`: there is nothing to fill in.
+/// Fills in the values that are known once a task has its node; `None`: there is nothing to fill
+/// in.
 ///
 /// # Errors
 /// The values have more than 4 MiB.
@@ -340,7 +351,8 @@ pub fn for_node(spec: &ContainerSpec, node: &Node) -> Result<Option<ContainerSpe
     Ok(Some(made))
 }
 
-/// The most bytes that [`remade`] and [`for_node`] add to a task of `spec`; `None`: it has no placeholders.
+/// The most bytes that [`remade`] and [`for_node`] add to a task of `spec`; `None`: it has no
+/// placeholders.
 ///
 /// # Errors
 /// That is more than [`VALUES_BYTES_MAX`].
@@ -350,7 +362,8 @@ pub fn added_bytes(spec: &ServiceSpec) -> Result<Option<usize>, TooLarge> {
     }
     let mut made = spec.task.container.clone();
     let mut budget = Budget(VALUES_BYTES_MAX);
-    // The value of a label can bring placeholders of `.Node` along, which the second round fills in.
+    // The value of a label can bring placeholders of `.Node` along, which the second round fills
+    // in.
     for of_node in [false, true] {
         let value = |it: Placeholder<'_>| (it.is_of_node() == of_node).then(|| it.longest(spec));
         budget.fill(texts_mut(&mut made), &value, (!of_node).then_some(&spec.labels))?;
@@ -367,9 +380,11 @@ pub fn check_file(data: &[u8]) -> Result<(), TemplateFailure> {
     Program::parse(data, &FILE_FUNCTIONS).map(drop)
 }
 
-/// The data of a secret or config, run as a template of Go with Swarm's functions. `labels` are those of the service.
+/// The data of a secret or config, run as a template of Go with Swarm's functions. `labels` are
+/// those of the service.
 ///
-/// `spent` grows by the cost of the run in bytes, also if it fails: its template, its steps, its values and its result.
+/// `spent` grows by the cost of the run in bytes, also if it fails: its template, its steps, its
+/// values and its result.
 ///
 /// # Errors
 /// The line and what is wrong there. The data is never quoted.
@@ -422,8 +437,8 @@ fn fields(labels: &Labels, value: &dyn Fn(&str, Placeholder<'_>) -> Option<Strin
     ])
 }
 
-/// `text` with its braces escaped, if it can only be a template for another program: it is not valid here, and names
-/// none of `.Service`, `.Node` and `.Task`.
+/// `text` with its braces escaped, if it can only be a template for another program: it is not
+/// valid here, and names none of `.Service`, `.Node` and `.Task`.
 pub fn escape_foreign(text: &str) -> Option<String> {
     let is_foreign = text.contains(OPEN)
         && ![".Service", ".Node", ".Task"].iter().any(|own| text.contains(own))
@@ -434,7 +449,8 @@ pub fn escape_foreign(text: &str) -> Option<String> {
 /// The container with an example for each placeholder, for validating the expanded texts.
 ///
 /// # Errors
-/// Describes the first text that is not a valid template, or that uses `.Node` where it is not known yet.
+/// Describes the first text that is not a valid template, or that uses `.Node` where it is not
+/// known yet.
 pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateError> {
     let spec = &service.task.container;
     let is_global = service.mode == ServiceMode::Global;
@@ -457,7 +473,8 @@ pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateE
     let mut for_first_slot = Budget(VALUES_BYTES_MAX);
     for text in texts_mut(&mut example) {
         let Err(unknown) = pieces(text) else { continue };
-        // The first slot is shorter than its example, and a template that fails for it would never get a task.
+        // The first slot is shorter than its example, and a template that fails for it would never
+        // get a task.
         let made = for_first_slot.run(text, &service.labels, &first_slot);
         let made = made.and_then(|_| budget.run(text, &service.labels, &lifelike));
         let made = made.map_err(|why| TemplateError::NoTemplate { unknown, why: Box::new(why) })?;
@@ -477,7 +494,8 @@ pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateE
     Ok(Some(example))
 }
 
-/// The name of a volume with the values that `service` itself gives: its name and its labels. Other placeholders stay.
+/// The name of a volume with the values that `service` itself gives: its name and its labels. Other
+/// placeholders stay.
 ///
 /// # Errors
 /// The values have more than [`VALUES_BYTES_MAX`].
@@ -498,8 +516,8 @@ fn value_in_spec(placeholder: Placeholder<'_>, service: &ServiceSpec) -> Option<
     }
 }
 
-/// The name that a volume of the first task gets, in the rounds of [`remade`]. The name of a volume becomes that of a
-/// folder, so it has the real values of the spec.
+/// The name that a volume of the first task gets, in the rounds of [`remade`]. The name of a volume
+/// becomes that of a folder, so it has the real values of the spec.
 fn example_volume_name(
     name: &str,
     service: &ServiceSpec,
@@ -522,8 +540,9 @@ fn example_volume_name(
     Ok(made)
 }
 
-/// A template runs before its task has a node, so it can only print the fields of `.Node`, for [`for_node`] to find in
-/// what it has `made`. A condition or a function would silently get the placeholder in place of the value.
+/// A template runs before its task has a node, so it can only print the fields of `.Node`, for
+/// [`for_node`] to find in what it has `made`. A condition or a function would silently get the
+/// placeholder in place of the value.
 fn check_use_of_node(text: &str, made: &str) -> Result<(), TemplateError> {
     let actions = text.split(OPEN).skip(1).filter_map(|part| part.split(CLOSE).next());
     let is_plain = |action: &str| {
@@ -576,8 +595,8 @@ fn has_placeholders(spec: &ContainerSpec) -> bool {
     texts(spec).chain(volume_settings(spec)).any(|text| text.contains(OPEN))
 }
 
-/// The values of the volumes' options and labels, and their names if asked for. [`for_node`] leaves options and labels
-/// alone, because it is a rule of the store, which is frozen.
+/// The values of the volumes' options and labels, and their names if asked for. [`for_node`] leaves
+/// options and labels alone, because it is a rule of the store, which is frozen.
 fn volume_texts_mut(
     spec: &mut ContainerSpec,
     with_names: bool,

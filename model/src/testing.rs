@@ -1,8 +1,9 @@
 //! Plain objects for tests and benchmarks. A test names only the fields that it cares about:
-//! `Task { slot: 3, ..testing::task(id) }`. A new field then needs one line here and none in the tests.
+//! `Task { slot: 3, ..testing::task(id) }`. A new field then needs one line here and none in the
+//! tests.
 //!
-//! No cargo feature guards this module: tests would then compile every crate a second time. Production code never
-//! calls it, so the linker drops it from the binary.
+//! No cargo feature guards this module: tests would then compile every crate a second time.
+//! Production code never calls it, so the linker drops it from the binary.
 
 use crate::cluster::{JoinSecret, RootCa};
 use crate::history::History;

@@ -31,7 +31,8 @@ impl Timestamp {
         Some(Self::from_nanos(local - offset))
     }
 
-    /// Reads `2026-01-02[T03[:04[:05]]]` with an optional offset. Without one, it is a time in `local`.
+    /// Reads `2026-01-02[T03[:04[:05]]]` with an optional offset. Without one, it is a time in
+    /// `local`.
     pub fn from_date(text: &str, local: &TimeZone) -> Option<Self> {
         let (day, rest) = text.split_at_checked("2026-01-02".len())?;
         let (clock, offset) = rest.split_at(rest.find(['Z', 'z', '+', '-']).unwrap_or(rest.len()));
@@ -48,7 +49,8 @@ impl Timestamp {
         Self(i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX }))
     }
 
-    /// Reads a time as Docker does: Unix seconds with an optional fraction, RFC 3339, or a span before `now` (`1h30m`).
+    /// Reads a time as Docker does: Unix seconds with an optional fraction, RFC 3339, or a span
+    /// before `now` (`1h30m`).
     pub fn parse(text: &str, now: Self) -> Option<Self> {
         parse_unix(text).or_else(|| Self::from_rfc3339(text)).or_else(|| {
             let span = i64::try_from(parse_go_duration(text)?.as_nanos()).unwrap_or(i64::MAX);
@@ -71,7 +73,8 @@ impl Timestamp {
         format!("{:.9}", jiff::Timestamp::from(self))
     }
 
-    /// RFC 3339 in UTC without trailing zeros in the fraction, as Go's `RFC3339Nano`. Allocates nothing.
+    /// RFC 3339 in UTC without trailing zeros in the fraction, as Go's `RFC3339Nano`. Allocates
+    /// nothing.
     pub fn rfc3339_trimmed(self) -> impl std::fmt::Display {
         jiff::Timestamp::from(self)
     }
@@ -131,7 +134,8 @@ impl ClockWatch {
         Self { tolerance, anchor: None, has_jumped: false }
     }
 
-    /// Takes a reading of both clocks, and returns the jump since the last one. `elapsed` may count from any fixed point.
+    /// Takes a reading of both clocks, and returns the jump since the last one. `elapsed` may count
+    /// from any fixed point.
     pub fn look(&mut self, wall: Timestamp, elapsed: Duration) -> Option<Jump> {
         let (wall_then, elapsed_then) = *self.anchor.get_or_insert((wall, elapsed));
         let expected = wall_then.plus(elapsed.saturating_sub(elapsed_then));

@@ -1,4 +1,5 @@
-//! What the cluster knows of the Traefik that it replaces, and what users are told about its labels.
+//! What the cluster knows of the Traefik that it replaces, and what users are told about its
+//! labels.
 //!
 //! The crate `shoal-traefik` reads the labels. See docs/reference/traefik.md.
 
@@ -9,8 +10,8 @@ use std::fmt;
 /// Those of Traefik's own settings that decide what its labels open.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TraefikSettings {
-    /// The operator has answered the list of what the labels open. A cluster that has read labels since 0.1.0 lacks
-    /// this, and until then opens no more than that version did.
+    /// The operator has answered the list of what the labels open. A cluster that has read labels
+    /// since 0.1.0 lacks this, and until then opens no more than that version did.
     pub is_reviewed: bool,
     /// A service needs no label `traefik.enable`.
     pub exposed_by_default: bool,
@@ -44,7 +45,8 @@ pub struct LabelRoute {
     pub source: String,
     pub router: String,
     pub state: LabelRouteState,
-    /// The target and the guards of an open route, or why it is closed. It quotes no password's hash.
+    /// The target and the guards of an open route, or why it is closed. It quotes no password's
+    /// hash.
     pub detail: String,
 }
 

@@ -1,4 +1,5 @@
-//! Time zones as data. A spec carries its zone's rules, so all managers agree on them, with or without tzdata.
+//! Time zones as data. A spec carries its zone's rules, so all managers agree on them, with or
+//! without tzdata.
 
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};

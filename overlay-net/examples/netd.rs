@@ -1,4 +1,5 @@
-//! The smallest program that can be netd: tests start it where the product starts itself, `netd netd --run-root DIR`.
+//! The smallest program that can be netd: tests start it where the product starts itself,
+//! `netd netd --run-root DIR`.
 
 use shoal_overlay_net::netd::{self, NetdArgs};
 use std::process::ExitCode;

@@ -33,10 +33,11 @@ impl fmt::Display for PeerPath {
 pub struct NodeNetCheck {
     /// The state of the node's path to each peer.
     pub peers: Vec<PeerCheck>,
-    /// Published ports of the cluster that the node does not serve, because one of its processes uses them.
+    /// Published ports of the cluster that the node does not serve, because one of its processes
+    /// uses them.
     pub taken_ports: BTreeSet<HostPort>,
-    /// Sentences about its firewall: closed published ports with the command that opens them, and chains that stop
-    /// containers' traffic.
+    /// Sentences about its firewall: closed published ports with the command that opens them, and
+    /// chains that stop containers' traffic.
     pub firewall_warnings: Vec<String>,
 }
 
@@ -65,7 +66,8 @@ pub struct PeerCheck {
     pub probes_sent: u64,
     /// Probes that the peer answered.
     pub probes_answered: u64,
-    /// Whether the peer has stopped answering. Its tasks then get no new connections from this node.
+    /// Whether the peer has stopped answering. Its tasks then get no new connections from this
+    /// node.
     pub suspect: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Deletes conntrack entries. NAT decides only once per connection, so entries with an outdated decision must go.
+//! Deletes conntrack entries. NAT decides only once per connection, so entries with an outdated
+//! decision must go.
 
 use crate::host_addresses::host_addresses;
 use crate::nft::{Attrs, attributes, request};
@@ -63,7 +64,8 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// Whether a tracked connection is one of the stale flows in `what`. `host` holds this machine's addresses.
+/// Whether a tracked connection is one of the stale flows in `what`. `host` holds this machine's
+/// addresses.
 fn to_forget(
     what: &StaleFlows,
     host: &BTreeSet<IpAddr>,
@@ -71,7 +73,8 @@ fn to_forget(
     mark: u32,
 ) -> bool {
     let balanced = original.destination != reply.source;
-    // A flow that only passes through may have a published port's number too. Its replies need the entry.
+    // A flow that only passes through may have a published port's number too. Its replies need the
+    // entry.
     let is_to_host = original.destination.is_loopback() || host.contains(&original.destination);
     let is_to_new_target = what.new_vips.contains(&original.destination)
         || (is_to_host && what.new_udp_ports.contains(&original.destination_port));
@@ -85,7 +88,8 @@ fn to_forget(
                 || what.resting.contains(&reply.source)
                 || what.first.as_ref().is_some_and(is_stray)
         }
-        // These packets went nowhere, because the virtual address or published port did not exist yet.
+        // These packets went nowhere, because the virtual address or published port did not exist
+        // yet.
         UDP => is_to_new_target,
         _ => false,
     }
@@ -137,8 +141,9 @@ fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, Walk)> {
         if !to_forget(what, &host, [first, second], mark) {
             continue;
         }
-        // The entry is identified by its reply tuple. Since the walk, the client may have opened a connection to
-        // another backend from the same port, whose original tuple and even id can equal those of the old one.
+        // The entry is identified by its reply tuple. Since the walk, the client may have opened a
+        // connection to another backend from the same port, whose original tuple and even id can
+        // equal those of the old one.
         let mut attrs = Attrs::default().bytes(TUPLE_REPLY | NLA_F_NESTED, reply);
         if let Some((_, zone)) = part(ZONE) {
             attrs = attrs.bytes(ZONE, zone);

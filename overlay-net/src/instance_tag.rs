@@ -1,11 +1,13 @@
-//! The tag by which a daemon recognises its own kernel objects, and the names that are made from it.
+//! The tag by which a daemon recognises its own kernel objects, and the names that are made from
+//! it.
 
 /// Marks the kernel objects of one daemon: six lower-case letters or digits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InstanceTag(String);
 
 impl InstanceTag {
-    /// Characters of a tag: with a prefix of two and a suffix of seven it fits `IFNAMSIZ` (15 characters).
+    /// Characters of a tag: with a prefix of two and a suffix of seven it fits `IFNAMSIZ` (15
+    /// characters).
     pub const LEN: usize = 6;
 
     /// Derives a tag from any text that names the instance for good, such as its data root.
@@ -42,8 +44,9 @@ impl InstanceTag {
         format!("s{}-br0", self.0)
     }
 
-    /// The name of the host's end of the veth pair for `key`, which is a network and an address. The next holder of
-    /// that address finds a leftover link by this name. Links that are `apart` don't reach each other.
+    /// The name of the host's end of the veth pair for `key`, which is a network and an address.
+    /// The next holder of that address finds a leftover link by this name. Links that are `apart`
+    /// don't reach each other.
     pub fn veth_name(&self, key: &str, apart: bool) -> String {
         let mut hash = fnv(key.as_bytes());
         let mut name = if apart { self.apart_prefix() } else { format!("s{}v", self.0) };
@@ -55,7 +58,8 @@ impl InstanceTag {
         format!("s{}v_", self.0)
     }
 
-    /// Marks the links whose names are chosen by users. The kernel sets it in the step that creates a link.
+    /// Marks the links whose names are chosen by users. The kernel sets it in the step that creates
+    /// a link.
     pub(crate) fn link_group(&self) -> u32 {
         0x5300_0000 | (fnv(self.0.as_bytes()) & 0xff_ffff) as u32
     }

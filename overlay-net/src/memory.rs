@@ -1,7 +1,9 @@
-//! What a daemon has learnt about its peers and its lease, kept in the run root for the next daemon.
+//! What a daemon has learnt about its peers and its lease, kept in the run root for the next
+//! daemon.
 //!
-//! The kernel and netd still act on it after a restart, so a daemon that started from nothing would undo it. The file is
-//! only a hint: all of it is found out again, and no failure here stops the overlay.
+//! The kernel and netd still act on it after a restart, so a daemon that started from nothing would
+//! undo it. The file is only a hint: all of it is found out again, and no failure here stops the
+//! overlay.
 
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::Durability;

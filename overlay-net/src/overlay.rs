@@ -34,7 +34,8 @@ use worker::Worker;
 pub struct OverlayHandle(Opaque<Worker>);
 
 impl OverlayHandle {
-    /// Starts the overlay, with its key and its `shoal netd`. Nothing else changes until the first state arrives.
+    /// Starts the overlay, with its key and its `shoal netd`. Nothing else changes until the first
+    /// state arrives.
     ///
     /// # Errors
     /// When there is no WireGuard of the kind that is asked for, or netd does not start.
@@ -42,8 +43,9 @@ impl OverlayHandle {
         Box::pin(async move { Ok(Self(Opaque::new(Worker::start(options).await?))) })
     }
 
-    /// Does what [`Self::leave`] does, for a node whose overlay can't start: an earlier daemon's links, rules, packet
-    /// filter and netd are found by `instance` and `run_root` alone. Returns whether there were any.
+    /// Does what [`Self::leave`] does, for a node whose overlay can't start: an earlier daemon's
+    /// links, rules, packet filter and netd are found by `instance` and `run_root` alone. Returns
+    /// whether there were any.
     ///
     /// # Errors
     /// The first failure; the rest is removed all the same.
@@ -67,8 +69,8 @@ impl OverlayHandle {
         self.0.state()
     }
 
-    /// What the proxy of this node needs of `state`, with the tasks that this node has in rotation now. `None`: it
-    /// is the same as in the last call with this `basis`.
+    /// What the proxy of this node needs of `state`, with the tasks that this node has in rotation
+    /// now. `None`: it is the same as in the last call with this `basis`.
     pub fn ingress(&self, state: &NetState, basis: &mut IngressBasis) -> Option<IngressState> {
         let Some(own) = &state.proxy.own else {
             *basis = IngressBasis::default();
@@ -102,8 +104,8 @@ impl OverlayHandle {
         self.0.mesh.description()
     }
 
-    /// Applies `state` to the kernel and the names, and returns the version in force. When several states wait, only
-    /// the newest is applied, and every caller gets its version.
+    /// Applies `state` to the kernel and the names, and returns the version in force. When several
+    /// states wait, only the newest is applied, and every caller gets its version.
     ///
     /// # Errors
     /// When a part could not be applied; it is tried again with the next state and after a while.
@@ -116,26 +118,30 @@ impl OverlayHandle {
         self.0.mesh.confirmed(version).await;
     }
 
-    /// Sets whether the node has a lease with the managers. Without one, services that stop on a partition get no new
-    /// connections to tasks on other nodes. Until the first call the previous daemon's value holds, and if there is
-    /// none, the node counts as leased.
+    /// Sets whether the node has a lease with the managers. Without one, services that stop on a
+    /// partition get no new connections to tasks on other nodes. Until the first call the previous
+    /// daemon's value holds, and if there is none, the node counts as leased.
     pub async fn lease(&self, live: bool) {
         self.0.lease(live);
     }
 
-    /// Puts a container into its networks; waits up to [`ATTACH_WAIT`] until the state includes them.
+    /// Puts a container into its networks; waits up to [`ATTACH_WAIT`] until the state includes
+    /// them.
     ///
     /// # Errors
-    /// When the networks or the leases are not known in time, or the kernel refuses; nothing is left then.
+    /// When the networks or the leases are not known in time, or the kernel refuses; nothing is
+    /// left then.
     pub async fn attach(&self, spec: &OverlayAttach) -> Result<OverlayAttached, OverlayError> {
         self.0.attach(spec).await
     }
 
-    /// Changes the networks of a running container. Missing interfaces are created, surplus ones are removed, and the
-    /// others are left alone. The container then resolves the names of its new set of networks.
+    /// Changes the networks of a running container. Missing interfaces are created, surplus ones
+    /// are removed, and the others are left alone. The container then resolves the names of its new
+    /// set of networks.
     ///
     /// # Errors
-    /// When the networks or the leases are not known in time, or the kernel refuses; no new interface is left then.
+    /// When the networks or the leases are not known in time, or the kernel refuses; no new
+    /// interface is left then.
     pub async fn change(&self, spec: &OverlayAttach) -> Result<OverlayAttached, OverlayError> {
         self.0.change(spec).await
     }
@@ -148,7 +154,8 @@ impl OverlayHandle {
         self.0.detach(container).await
     }
 
-    /// Adopts the running containers, once after the daemon starts. Attachments of other containers are removed.
+    /// Adopts the running containers, once after the daemon starts. Attachments of other containers
+    /// are removed.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -156,7 +163,8 @@ impl OverlayHandle {
         self.0.reconcile(running).await
     }
 
-    /// Makes a new key: peers learn it first, and it is used once [`Self::confirmed`] says that all have.
+    /// Makes a new key: peers learn it first, and it is used once [`Self::confirmed`] says that all
+    /// have.
     ///
     /// # Errors
     /// When the key can't be kept.

@@ -59,7 +59,8 @@ pub(crate) fn bind_shared(
     bind_socket(transport, at, one_family, true)
 }
 
-/// A non-blocking socket that is bound to `at`. With `one_family`, an IPv6 socket takes no IPv4 traffic.
+/// A non-blocking socket that is bound to `at`. With `one_family`, an IPv6 socket takes no IPv4
+/// traffic.
 pub(crate) fn bind_socket(
     transport: Transport,
     at: SocketAddr,

@@ -1,4 +1,5 @@
-//! Local networks on the real kernel. Each test runs in a network and mount namespace of its own; needs root.
+//! Local networks on the real kernel. Each test runs in a network and mount namespace of its own;
+//! needs root.
 
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -103,7 +104,8 @@ fn loopback_up() {
     assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
 }
 
-/// Serves one byte string to each of `count` clients from within a namespace; answers the clients' addresses.
+/// Serves one byte string to each of `count` clients from within a namespace; answers the clients'
+/// addresses.
 fn serve(
     netns: &Path,
     address: SocketAddr,

@@ -10,13 +10,15 @@ const EMPTY_MAX: Duration = Duration::from_secs(5);
 
 /// Thaws `parent` and all below it, so that the processes there that were killed can end.
 ///
-/// With cgroup v1 a frozen process outlives SIGKILL, and its host does too. A container is frozen while it is paused,
-/// and for a moment whenever its volumes are copied together. Cgroup v2 needs nothing of this.
+/// With cgroup v1 a frozen process outlives SIGKILL, and its host does too. A container is frozen
+/// while it is paused, and for a moment whenever its volumes are copied together. Cgroup v2 needs
+/// nothing of this.
 pub(crate) fn thaw_tree(parent: &str) {
     thaw(&Path::new("/sys/fs/cgroup/freezer").join(parent.trim_start_matches('/')));
 }
 
-/// A group may be gone at any moment. Any other failure shows in the caller's wait for the processes.
+/// A group may be gone at any moment. Any other failure shows in the caller's wait for the
+/// processes.
 fn thaw(dir: &Path) {
     let Ok(entries) = std::fs::read_dir(dir) else { return };
     drop(std::fs::write(dir.join("freezer.state"), "THAWED"));

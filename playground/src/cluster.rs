@@ -120,8 +120,8 @@ impl Cluster {
         self.state.save()
     }
 
-    /// Shuts a host down, moves its data root onto a disk of its own, and starts it again. From then on, killing it drops
-    /// what it has not synced. A host that has a disk is left alone.
+    /// Shuts a host down, moves its data root onto a disk of its own, and starts it again. From
+    /// then on, killing it drops what it has not synced. A host that has a disk is left alone.
     ///
     /// # Errors
     /// When this machine lacks `mkfs.ext4` or loop devices.

@@ -69,8 +69,9 @@ struct Row {
     node: String,
 }
 
-/// Starts a cluster of three managers and two workers, runs a service on it, kills a worker and the leader, scales, and
-/// removes everything. Every step is verified. With `keep`, the killed hosts are restarted and the cluster stays up.
+/// Starts a cluster of three managers and two workers, runs a service on it, kills a worker and the
+/// leader, scales, and removes everything. Every step is verified. With `keep`, the killed hosts
+/// are restarted and the cluster stays up.
 ///
 /// # Errors
 /// The first step that failed. Everything is removed then, even with `keep`.
@@ -281,8 +282,8 @@ async fn leader(cluster: &Cluster, on: &str) -> Result<Option<String>, Playgroun
     Ok(leads.map(str::to_owned))
 }
 
-/// Kills the leader's host while services are being made through another manager; afterwards every acknowledged one
-/// must be there. Answers a surviving manager.
+/// Kills the leader's host while services are being made through another manager; afterwards every
+/// acknowledged one must be there. Answers a surviving manager.
 async fn kill_leader(cluster: &mut Cluster) -> Result<(String, String), PlaygroundError> {
     const WRITES_BEFORE: usize = 5;
     const WRITES_AFTER: usize = 10;
@@ -325,7 +326,8 @@ async fn kill_leader(cluster: &mut Cluster) -> Result<(String, String), Playgrou
     Ok((survivor.to_owned(), note))
 }
 
-/// One write: a service without replicas. Only success counts as acknowledged, so a refusal is tried again.
+/// One write: a service without replicas. Only success counts as acknowledged, so a refusal is
+/// tried again.
 async fn write_one(cluster: &Cluster, on: &str, name: &str) -> Result<(), PlaygroundError> {
     let args = ["svc", "create", "-d", "-q", "--name", name, "--replicas", "0", DEMO_IMAGE];
     wait_until_async(&format!("service `{name}` is accepted"), STEP_MAX, async || {

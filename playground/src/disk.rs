@@ -1,8 +1,8 @@
 //! A host's own disk: ext4 in a sparse file, on a loop device that only that host has mounted.
 //!
-//! A killed host leaves its unsynced writes in this machine's page cache. A file system of its own can be shut down
-//! without writing them, which is what a power cut does. That also reaches the btrfs images in it: their dirty pages
-//! have nowhere to go afterwards.
+//! A killed host leaves its unsynced writes in this machine's page cache. A file system of its own
+//! can be shut down without writing them, which is what a power cut does. That also reaches the
+//! btrfs images in it: their dirty pages have nowhere to go afterwards.
 
 use nix::errno::Errno;
 use nix::sys::stat::major;
@@ -21,12 +21,13 @@ const LOOP_MAJOR: u64 = 7;
 const SHUTDOWN: libc::Ioctl = nix::request_code_read!(b'X', 125, size_of::<u32>());
 const WITHOUT_FLUSH: u32 = 2;
 
-/// Stops the processes of the host with this init, and drops all that they have not synced to its disk, which is mounted
-/// at `data`. The caller kills the host next.
+/// Stops the processes of the host with this init, and drops all that they have not synced to its
+/// disk, which is mounted at `data`. The caller kills the host next.
 pub(crate) fn cut_power(init_pid: i32, data: &Path) -> io::Result<()> {
     let root = PathBuf::from(format!("/proc/{init_pid}/root"));
     let disk = File::open(root.join(data.strip_prefix("/").unwrap_or(data)))?;
-    // Without its mount the directory is on this machine's own file system, which must never be shut down.
+    // Without its mount the directory is on this machine's own file system, which must never be
+    // shut down.
     let device = disk.metadata()?.dev();
     if major(device) != LOOP_MAJOR || device == fs::metadata(data)?.dev() {
         return Err(io::Error::other("its data root is not on its own disk"));
@@ -45,7 +46,8 @@ fn stop_processes(proc: &Path) -> io::Result<()> {
         entries.filter(|entry| entry.file_name().to_string_lossy().parse::<u32>().is_ok());
     for process in processes.filter_map(|entry| File::open(entry.path()).ok()) {
         let no_details = std::ptr::null::<libc::siginfo_t>();
-        // SAFETY: the call takes a process's directory in /proc, and reads no memory. It fails only if that has ended.
+        // SAFETY: the call takes a process's directory in /proc, and reads no memory. It fails only
+        // if that has ended.
         unsafe {
             libc::syscall(
                 libc::SYS_pidfd_send_signal,

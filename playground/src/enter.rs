@@ -102,7 +102,8 @@ fn silence() -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts a host's own file systems: /proc for its processes, /sys for its links with the cgroups put back, /run.
+/// Mounts a host's own file systems: /proc for its processes, /sys for its links with the cgroups
+/// put back, /run.
 fn prepare(args: &HostInitArgs) -> io::Result<()> {
     nix::unistd::setsid()?;
     sethostname(&args.hostname)?;
@@ -110,7 +111,8 @@ fn prepare(args: &HostInitArgs) -> io::Result<()> {
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
     let cgroups = Path::new("/sys/fs/cgroup");
     mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), Some("mode=755"))?;
-    // The cgroup mounts are parked in the new /run while /sys is replaced: no other host can see that directory.
+    // The cgroup mounts are parked in the new /run while /sys is replaced: no other host can see
+    // that directory.
     let kept = Path::new("/run/cgroups");
     std::fs::create_dir(kept)?;
     mount(Some(cgroups), kept, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)?;

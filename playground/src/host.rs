@@ -50,7 +50,8 @@ pub struct Host {
     pub init_pid: Option<i32>,
     /// The pid of the host's daemon as seen from outside the host, if one was started.
     pub daemon_pid: Option<i32>,
-    /// Its data root is a file system of its own, which only the host sees. See [`crate::Cluster::give_disk`].
+    /// Its data root is a file system of its own, which only the host sees. See
+    /// [`crate::Cluster::give_disk`].
     #[serde(default)]
     pub has_disk: bool,
     /// Keeps the init alive while it is open.
@@ -101,7 +102,8 @@ impl Host {
         move |err| PlaygroundError::Process { action, host, err }
     }
 
-    /// Switches the host on: its init runs, no daemon yet. A tethered host ends with the process that started it.
+    /// Switches the host on: its init runs, no daemon yet. A tethered host ends with the process
+    /// that started it.
     ///
     /// # Errors
     /// When its namespaces can't be made.
@@ -149,7 +151,8 @@ impl Host {
         std::fs::remove_dir_all(data).map_err(self.failed("remove the old data root"))
     }
 
-    /// Waits until no loop device has the disk. Until then, a mount would find the file system that was shut down.
+    /// Waits until no loop device has the disk. Until then, a mount would find the file system that
+    /// was shut down.
     async fn wait_for_disk(&self) -> Result<(), PlaygroundError> {
         let what = format!("the release of the disk of host `{}`", self.name);
         wait_until_async(&what, DISK_RELEASE_MAX, async || {
@@ -228,8 +231,9 @@ impl Host {
         self.tether = None;
     }
 
-    /// SIGKILL to its init without waiting: this is the moment at which the host is lost. The kernel takes its time to
-    /// clear the namespaces away. A host with a disk loses what it has not synced.
+    /// SIGKILL to its init without waiting: this is the moment at which the host is lost. The
+    /// kernel takes its time to clear the namespaces away. A host with a disk loses what it has not
+    /// synced.
     ///
     /// # Errors
     /// When the disk can't be shut down, or the signal can't be sent.
@@ -265,7 +269,8 @@ impl Host {
         self.end_daemon(Signal::SIGTERM).await
     }
 
-    /// Shuts the host down in order: its daemon stops all containers, its disk is synced, and the power goes off.
+    /// Shuts the host down in order: its daemon stops all containers, its disk is synced, and the
+    /// power goes off.
     ///
     /// # Errors
     /// When the daemon or the host does not go within ten seconds.
@@ -298,8 +303,8 @@ impl Host {
         }
     }
 
-    /// Waits until a process is gone or is a zombie: the playground is not always its parent. `meanwhile` is
-    /// called each time that it is still there.
+    /// Waits until a process is gone or is a zombie: the playground is not always its parent.
+    /// `meanwhile` is called each time that it is still there.
     async fn gone(&self, pid: i32, meanwhile: impl Fn()) -> Result<(), PlaygroundError> {
         let ended = || {
             let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else {
@@ -451,7 +456,8 @@ async fn read_line(child: &mut tokio::process::Child) -> std::io::Result<String>
     Ok(line)
 }
 
-/// Looks at `condition` until it holds. Its inner error says what was seen instead; its outer one ends the wait.
+/// Looks at `condition` until it holds. Its inner error says what was seen instead; its outer one
+/// ends the wait.
 pub(crate) async fn wait_until_async<T, Seen: ToString>(
     what: &str,
     at_most: Duration,

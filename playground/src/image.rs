@@ -29,7 +29,8 @@ pub async fn import_demo_image(
     Ok(())
 }
 
-/// Writes a root file system for `shoal import`: the program itself at `/shoal`, an empty `/tmp`, and a passwd file.
+/// Writes a root file system for `shoal import`: the program itself at `/shoal`, an empty `/tmp`,
+/// and a passwd file.
 ///
 /// # Errors
 /// When the program can't be read or `to` can't be written.
@@ -58,8 +59,8 @@ pub fn write_demo_image(exe: &Path, to: &Path) -> Result<(), PlaygroundError> {
     tar.finish().map_err(failed)
 }
 
-/// A 64-bit ELF file up to the end of its last segment (elf(5)). The rest, symbols and debug information, is a third or
-/// more of an unoptimised build, and the kernel never reads it.
+/// A 64-bit ELF file up to the end of its last segment (elf(5)). The rest, symbols and debug
+/// information, is a third or more of an unoptimised build, and the kernel never reads it.
 fn loaded_part(elf: &[u8]) -> Option<&[u8]> {
     let half = |at: usize| Some(usize::from(u16::from_ne_bytes(*elf.get(at..)?.first_chunk()?)));
     let word = |at: usize| Some(usize::from_ne_bytes(*elf.get(at..)?.first_chunk()?));

@@ -51,8 +51,8 @@ pub(crate) async fn publish(cluster: &Cluster) -> Result<((), String), Playgroun
             &port,
             "--replicas",
             &replicas,
-            // The client host runs no task. If it reached its own task through another host, the task would see that
-            // other host's address.
+            // The client host runs no task. If it reached its own task through another host, the
+            // task would see that other host's address.
             "--constraint",
             &format!("node.hostname!={CLIENT}"),
             DEMO_IMAGE,
@@ -61,8 +61,8 @@ pub(crate) async fn publish(cluster: &Cluster) -> Result<((), String), Playgroun
     ask_every_host(cluster).await
 }
 
-/// Asks every living host for answers, as a client that is on [`CLIENT`]: all requests succeed, all replicas
-/// answer, and they see the client's own address.
+/// Asks every living host for answers, as a client that is on [`CLIENT`]: all requests succeed, all
+/// replicas answer, and they see the client's own address.
 pub(crate) async fn ask_every_host(cluster: &Cluster) -> Result<((), String), PlaygroundError> {
     let client = cluster.host(CLIENT)?;
     let hosts: Vec<_> = cluster.state.hosts.iter().filter(|host| host.init_pid.is_some()).collect();
@@ -93,8 +93,9 @@ pub(crate) async fn ask_every_host(cluster: &Cluster) -> Result<((), String), Pl
     Ok(((), note))
 }
 
-/// The server has no health check: a replica counts as ready a moment before it listens, and the new table has to arrive
-/// at that host. Once every replica has answered through it, every request succeeds.
+/// The server has no health check: a replica counts as ready a moment before it listens, and the
+/// new table has to arrive at that host. Once every replica has answered through it, every request
+/// succeeds.
 async fn ask(client: &Host, address: Ipv4Addr) -> Result<Vec<Answer>, PlaygroundError> {
     let url = format!("{address}:{PORT}");
     let mut containers = BTreeSet::new();
@@ -163,7 +164,8 @@ pub(crate) async fn ask_by_name(
     Ok(((), format!("{answers} requests to {name} answered")))
 }
 
-/// Gives the service a route, and asks every manager for it over HTTPS, with a check of the certificate.
+/// Gives the service a route, and asks every manager for it over HTTPS, with a check of the
+/// certificate.
 pub(crate) async fn route(cluster: &Cluster) -> Result<((), String), PlaygroundError> {
     let first = cluster.host("manager1")?;
     let client = cluster.host(CLIENT)?;
@@ -198,8 +200,8 @@ pub(crate) async fn route(cluster: &Cluster) -> Result<((), String), PlaygroundE
     ))
 }
 
-/// Removes the service: the port is closed on every host that is left. The network stays, for as long as tasks on dead
-/// hosts are not known to have ended.
+/// Removes the service: the port is closed on every host that is left. The network stays, for as
+/// long as tasks on dead hosts are not known to have ended.
 pub(crate) async fn remove(cluster: &Cluster, on: &str) -> Result<((), String), PlaygroundError> {
     cluster.host(on)?.shoal(["svc", "rm", SERVICE]).await?;
     let client = cluster.host(CLIENT)?;

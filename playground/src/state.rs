@@ -189,8 +189,8 @@ impl State {
                 first = result;
             }
         };
-        // Ignore the recorded process ids: one may have been reused, and a host may have started without being recorded.
-        // These namespaces contain only the playground's processes.
+        // Ignore the recorded process ids: one may have been reused, and a host may have started
+        // without being recorded. These namespaces contain only the playground's processes.
         note(kill_inhabitants(&self.dir.join("netns"), &cgroup_root(&self.dir)).await);
         for host in &mut self.hosts {
             host.forget();
@@ -206,7 +206,8 @@ impl State {
     }
 }
 
-/// Removes a playground's folder. On btrfs it can hold read-only snapshots of volumes, which are made writable first.
+/// Removes a playground's folder. On btrfs it can hold read-only snapshots of volumes, which are
+/// made writable first.
 async fn remove_folder(dir: &Path) -> io::Result<()> {
     /// The inode number of the top directory of every subvolume.
     const SUBVOLUME_INODE: &str = "256";

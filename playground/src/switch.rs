@@ -102,8 +102,8 @@ impl Switch {
         self.settle(host).await
     }
 
-    /// Makes the switch learn a port's carrier state at once; otherwise it drops that port's frames for up to a second.
-    /// The kernel refreshes a link's state when that link is queried.
+    /// Makes the switch learn a port's carrier state at once; otherwise it drops that port's frames
+    /// for up to a second. The kernel refreshes a link's state when that link is queried.
     async fn settle(&self, host: &str) -> Result<(), PlaygroundError> {
         index_of(&self.netlink, &port_name(host)).await.map(drop)
     }

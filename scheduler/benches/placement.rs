@@ -1,8 +1,8 @@
 //! Placements per second by cluster size: `cargo bench -p shoal-scheduler`.
 //!
-//! Tasks arrive a thousand at a time, as the scheduler's loop takes whatever waits, until the cluster holds as many as
-//! the shape says. The last column is the rate of the last tenth over that of the first tenth: placement must not slow
-//! down as the cluster fills.
+//! Tasks arrive a thousand at a time, as the scheduler's loop takes whatever waits, until the
+//! cluster holds as many as the shape says. The last column is the rate of the last tenth over that
+//! of the first tenth: placement must not slow down as the cluster fills.
 
 use shoal_model::spec::{Placement, TaskSpec};
 use shoal_model::{

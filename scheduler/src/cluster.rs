@@ -29,7 +29,8 @@ struct TaskEntry {
     reserved: Resources,
     generic: Box<[(String, u64)]>,
     ports: Box<[(Protocol, u16)]>,
-    /// Whether the task is a replica that should run, and so counts for the spread and for the replica limit.
+    /// Whether the task is a replica that should run, and so counts for the spread and for the
+    /// replica limit.
     wanted: bool,
 }
 
@@ -43,9 +44,9 @@ struct ServiceEntry {
 
 /// A view of the cluster, fed with the objects of the store one by one.
 ///
-/// Feeding the same objects in another order gives the same view. [`crate::schedule()`] also writes its placements into
-/// it, so that the next call sees them before the store does; when a placement was refused by the store, feed the task
-/// again, or start over from an empty view.
+/// Feeding the same objects in another order gives the same view. [`crate::schedule()`] also writes
+/// its placements into it, so that the next call sees them before the store does; when a placement
+/// was refused by the store, feed the task again, or start over from an empty view.
 #[derive(Debug, Clone, Default)]
 pub struct Cluster {
     nodes: Vec<NodeEntry>,
@@ -53,10 +54,11 @@ pub struct Cluster {
     free: Vec<u32>,
     /// How many nodes take tasks.
     ready: usize,
-    /// Counts the changes that may make a node better than it was: an end of a task, a change of a node.
+    /// Counts the changes that may make a node better than it was: an end of a task, a change of a
+    /// node.
     epoch: u64,
-    /// Services with tasks on nodes, never walked through: their order is random. Boxed, so that little is moved when the
-    /// table grows.
+    /// Services with tasks on nodes, never walked through: their order is random. Boxed, so that
+    /// little is moved when the table grows.
     services: HashMap<ServiceId, Box<ServiceEntry>>,
     pub(crate) volumes: Volumes,
     failures: BTreeMap<(ServiceId, NodeId), Vec<Timestamp>>,
@@ -93,7 +95,8 @@ impl Cluster {
         {
             self.record_failure(task.service_id, node_id, task.status.at);
         }
-        // A task of a global service has its node before it is assigned. It counts for that node only once it is assigned.
+        // A task of a global service has its node before it is assigned. It counts for that node
+        // only once it is assigned.
         let assigned = task.occupies_node() && task.status.state >= TaskState::Assigned;
         let entry = task.node_id.filter(|_| assigned).map(|node_id| self.entry_of(task, node_id));
         let service = self.services.get(&task.service_id);
@@ -225,7 +228,8 @@ impl Cluster {
         self.candidate_with(self.service_use(service_id), index)
     }
 
-    /// Works like [`Self::candidate`], but saves the lookup of the service when many nodes are examined.
+    /// Works like [`Self::candidate`], but saves the lookup of the service when many nodes are
+    /// examined.
     pub(crate) fn candidate_with(
         &self,
         service_use: &BTreeMap<u32, u32>,
@@ -246,8 +250,8 @@ impl Cluster {
             .filter(|candidate| candidate.node.node().is_some())
     }
 
-    /// The least loaded of the nodes that satisfy `placement` and that `accept` takes; gives up after `looks_max`
-    /// nodes. `eligible` are the bits of `placement`.
+    /// The least loaded of the nodes that satisfy `placement` and that `accept` takes; gives up
+    /// after `looks_max` nodes. `eligible` are the bits of `placement`.
     pub(crate) fn least_loaded(
         &mut self,
         placement: &Placement,
@@ -409,8 +413,8 @@ impl Cluster {
     }
 }
 
-/// The store chooses a task's named `units` when it commits the plan. Until then, tasks that name a unit and tasks that
-/// take any keep off each other's nodes.
+/// The store chooses a task's named `units` when it commits the plan. Until then, tasks that name a
+/// unit and tasks that take any keep off each other's nodes.
 fn generic_of(spec: &TaskSpec, units: Option<&[(String, String)]>) -> Box<[(String, u64)]> {
     let mut needs = generic_needs(&spec.generic_resources);
     needs.extend(units.into_iter().flatten().map(|(kind, name)| (format!("{kind}={name}"), 1)));

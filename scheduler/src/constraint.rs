@@ -1,7 +1,8 @@
 //! Placement constraints: `key == value`, `key != value`.
 //!
-//! The rules are SwarmKit's: keys (but for the name of a label) and values are compared without case; a label that a
-//! node does not have is the empty text, so `!=` holds for it; `node.ip` takes an address or a network.
+//! The rules are SwarmKit's: keys (but for the name of a label) and values are compared without
+//! case; a label that a node does not have is the empty text, so `!=` holds for it; `node.ip` takes
+//! an address or a network.
 
 use shoal_model::platform::placement_architecture;
 use shoal_model::{Node, NodeDescription};

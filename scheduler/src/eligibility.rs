@@ -1,4 +1,5 @@
-//! Which nodes satisfy the platform and the constraints of a spec: one bit per node, computed once per kind of spec.
+//! Which nodes satisfy the platform and the constraints of a spec: one bit per node, computed once
+//! per kind of spec.
 
 use crate::constraint::{self, Constraint};
 use crate::platform::platform_matches;
@@ -7,7 +8,8 @@ use shoal_model::{Node, NodeId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// Maximum number of kinds of specs whose bits are kept; beyond it all are forgotten and computed again when asked for.
+/// Maximum number of kinds of specs whose bits are kept; beyond it all are forgotten and computed
+/// again when asked for.
 const KINDS_MAX: usize = 64;
 
 /// A set of node indices.
@@ -44,8 +46,8 @@ impl NodeBits {
     }
 }
 
-/// The eligible nodes that take tasks, least loaded first. Loads in it may be lower than they are by now, never higher:
-/// a reader corrects the entries that it takes out.
+/// The eligible nodes that take tasks, least loaded first. Loads in it may be lower than they are
+/// by now, never higher: a reader corrects the entries that it takes out.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LoadQueue {
     /// [`crate::Cluster`]'s epoch for which it was built; another one makes it worthless.

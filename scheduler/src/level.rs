@@ -1,7 +1,8 @@
 //! Which running task would be better off on another node.
 //!
-//! Nodes are compared as for a new task, and a move must make the task's place strictly better once it has left the old
-//! one. Each move therefore lowers a sum of squares, so that moves come to an end and none undoes another.
+//! Nodes are compared as for a new task, and a move must make the task's place strictly better once
+//! it has left the old one. Each move therefore lowers a sum of squares, so that moves come to an
+//! end and none undoes another.
 
 use crate::cluster::Cluster;
 use crate::constraint::Key;
@@ -20,7 +21,8 @@ pub struct Levelling<'a> {
     pub request: &'a TaskRequest,
     /// The nodes that have a task which may move.
     pub sources: &'a BTreeSet<NodeId>,
-    /// The affinities of the services that are near this one. Only a broken rule takes a task away from them.
+    /// The affinities of the services that are near this one. Only a broken rule takes a task away
+    /// from them.
     pub followers: &'a [Relation],
     /// Whether a task moves only if it breaks a rule.
     pub for_rules_only: bool,
@@ -49,13 +51,14 @@ pub struct Relief {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
     breaks_rule: bool,
-    /// The service's tasks in the node's branch of each spread, its missed preferences, and its tasks on the node.
+    /// The service's tasks in the node's branch of each spread, its missed preferences, and its
+    /// tasks on the node.
     spread: Vec<u32>,
     tasks: u32,
 }
 
-/// Finds the move that relieves the worst node, to a node that can take the task now and that `is_target` accepts.
-/// `None`: the service is level.
+/// Finds the move that relieves the worst node, to a node that can take the task now and that
+/// `is_target` accepts. `None`: the service is level.
 pub fn best_move(
     cluster: &Cluster,
     levelling: Levelling<'_>,
@@ -165,8 +168,8 @@ impl<'a> Scale<'a> {
         })
     }
 
-    /// Nodes with the same labels keep their order wherever a task leaves, so only the best of them can be a target.
-    /// This saves comparing every source with every node.
+    /// Nodes with the same labels keep their order wherever a task leaves, so only the best of them
+    /// can be a target. This saves comparing every source with every node.
     fn best_of_each_kind<'n>(
         &self,
         candidates: impl Iterator<Item = Candidate<'n>>,

@@ -1,26 +1,28 @@
 //! Placement: decides which node runs a task, and explains why the other nodes can't.
 //!
-//! A [`Cluster`] is a view of nodes, tasks and volumes that is updated change by change. [`schedule()`] takes it and
-//! the tasks that wait for a node, and returns a [`Plan`]. For each task the plan has either a node, or the reasons why
-//! each filter refused nodes and what would help. `best_move` finds a running task whose replacement would be better
-//! off on another node. See docs/reference/placement.md.
+//! A [`Cluster`] is a view of nodes, tasks and volumes that is updated change by change.
+//! [`schedule()`] takes it and the tasks that wait for a node, and returns a [`Plan`]. For each
+//! task the plan has either a node, or the reasons why each filter refused nodes and what would
+//! help. `best_move` finds a running task whose replacement would be better off on another node.
+//! See docs/reference/placement.md.
 //!
 //! # Modules
 //!
 //! * `schedule` has the stages of placement in their order, so start reading there.
 //! * `filter` decides whether a node can take a task, and `spread` ranks the nodes that can.
-//! * `constraint`, `relation` and `volumes` have the rules for constraints, for affinities and for volumes.
+//! * `constraint`, `relation` and `volumes` have the rules for constraints, for affinities and for
+//!   volumes.
 //! * `level` looks for moves.
 //!
 //! # What it never does
 //!
-//! This crate has no clock, no random numbers, no I/O and no tokio. The time is an argument, and decisions are returned
-//! instead of being logged.
+//! This crate has no clock, no random numbers, no I/O and no tokio. The time is an argument, and
+//! decisions are returned instead of being logged.
 //!
 //! # Invariants
 //!
-//! * The same view and the same requests give the same plan, in whatever order the requests come. Ties are broken by
-//!   node id.
+//! * The same view and the same requests give the same plan, in whatever order the requests come.
+//!   Ties are broken by node id.
 //! * Placing a second time changes nothing, and a task that has a node is never given another.
 //! * A plan never violates a node's capacity, its host ports or a constraint.
 //! * Repeating `best_move` comes to an end: tasks never move back and forth.

@@ -12,8 +12,8 @@ pub(crate) struct NodeEntry {
     pub(crate) id: NodeId,
     /// `None` for a node that is only known from tasks that name it. Such a node takes no tasks.
     node: Option<Box<Node>>,
-    /// Whether the node takes tasks. This field and the next two are copied out of `node`, to keep scans of all nodes
-    /// fast.
+    /// Whether the node takes tasks. This field and the next two are copied out of `node`, to keep
+    /// scans of all nodes fast.
     takes_tasks: bool,
     disk_shortage: Option<DiskShortage>,
     /// The machine's capacity; zero before its first session.

@@ -37,8 +37,8 @@ impl Relation {
         !self.affinity.is_preference
     }
 
-    /// The place that the node belongs to. The location of nodes without the label is unknown, so they count neither as
-    /// near each other nor as apart.
+    /// The place that the node belongs to. The location of nodes without the label is unknown, so
+    /// they count neither as near each other nor as apart.
     pub fn place_of(&self, node: &Node) -> AffinityDomain {
         let Some(label) = &self.affinity.label else { return AffinityDomain::Node(node.id) };
         match node.spec.labels.get(label) {
@@ -47,8 +47,8 @@ impl Relation {
         }
     }
 
-    /// Whether the tasks on this node count for affinities. Those of a lost node do not: they would attract other tasks in
-    /// vain, and keep their own replacements away.
+    /// Whether the tasks on this node count for affinities. Those of a lost node do not: they would
+    /// attract other tasks in vain, and keep their own replacements away.
     pub fn counts(node: &Node) -> bool {
         !node.is_down() && !node.is_shutting_down()
     }

@@ -26,7 +26,8 @@ pub struct TaskRequest {
     pub networked: bool,
     /// The node that was chosen already: that of a global service's task, or the target of a move.
     pub node_id: Option<NodeId>,
-    /// The node of its predecessor. That node takes it even while short of disk, if no other node does.
+    /// The node of its predecessor. That node takes it even while short of disk, if no other node
+    /// does.
     pub last_node: Option<NodeId>,
     /// Whether `last_node` comes first, because tasks that are near its service depend on it there.
     pub is_followed: bool,
@@ -40,9 +41,9 @@ impl TaskRequest {
         SlotKey { service_id: self.service_id, slot: self.slot }
     }
 
-    /// The order in which requests are served: by service, version, slot, id. It makes the plan independent of the
-    /// order of the input and puts the tasks of one group side by side. Services that declare affinities
-    /// come last, when those that they name have their nodes.
+    /// The order in which requests are served: by service, version, slot, id. It makes the plan
+    /// independent of the order of the input and puts the tasks of one group side by side. Services
+    /// that declare affinities come last, when those that they name have their nodes.
     pub(crate) fn serving_order(&self, other: &Self) -> Ordering {
         let key = |r: &Self| (r.names_others(), r.service_id, r.spec_version, r.slot, r.task_id);
         key(self).cmp(&key(other))
@@ -90,7 +91,8 @@ impl From<&Task> for TaskRequest {
     }
 }
 
-/// The host ports that a task occupies: the reported ones when its node has chosen numbers, else the declared ones.
+/// The host ports that a task occupies: the reported ones when its node has chosen numbers, else
+/// the declared ones.
 pub(crate) fn host_ports(task: &Task) -> impl Iterator<Item = (Protocol, u16)> {
     let ports = if task.status.ports.is_empty() { &task.ports } else { &task.status.ports };
     ports

@@ -17,9 +17,11 @@ const WALK_NODES_MAX: usize = 64;
 /// A group is ranked as a whole when it has more than one task per this many nodes.
 const NODES_PER_WALKED_TASK: usize = 16;
 
-/// Finds a node for every request that has none in `cluster` yet, and writes the placements into `cluster`.
+/// Finds a node for every request that has none in `cluster` yet, and writes the placements into
+/// `cluster`.
 ///
-/// The result does not depend on the order of `requests`. A request that is placed already is passed over.
+/// The result does not depend on the order of `requests`. A request that is placed already is
+/// passed over.
 pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp) -> Plan {
     let mut waiting: Vec<&TaskRequest> =
         requests.iter().filter(|request| !cluster.is_placed(request)).collect();
@@ -46,7 +48,8 @@ pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp)
             }
         }
     }
-    // The refusals are computed last, so that they describe the cluster after all other tasks are placed.
+    // The refusals are computed last, so that they describe the cluster after all other tasks are
+    // placed.
     for group in left {
         freed.clear();
         freed.extend(group.iter().filter(|r| !cluster.is_placed(r)));
@@ -74,8 +77,8 @@ pub fn eligible(cluster: &Cluster, node_id: NodeId, request: &TaskRequest) -> bo
         .is_some_and(|candidate| Filters::new(cluster, request).eligible(candidate))
 }
 
-/// Every node of the cluster with everything that keeps it from taking the request; a node that could take it has no
-/// refusals.
+/// Every node of the cluster with everything that keeps it from taking the request; a node that
+/// could take it has no refusals.
 pub fn explain(cluster: &Cluster, request: &TaskRequest) -> Vec<NodeRefusal> {
     let filters = Filters::new(cluster, request);
     cluster
@@ -89,7 +92,8 @@ pub fn explain(cluster: &Cluster, request: &TaskRequest) -> Vec<NodeRefusal> {
         .collect()
 }
 
-/// Returns a node as a candidate for the task, with `unknown` standing in for a node that the cluster does not know.
+/// Returns a node as a candidate for the task, with `unknown` standing in for a node that the
+/// cluster does not know.
 fn candidate_of<'a>(
     cluster: &'a Cluster,
     node_id: NodeId,
@@ -142,8 +146,8 @@ fn place_group(
             break;
         }
     }
-    // Ranking skips nodes that are short of disk space. A task that has found no other node may still return to such a
-    // node if it ran there before.
+    // Ranking skips nodes that are short of disk space. A task that has found no other node may
+    // still return to such a node if it ran there before.
     for request in free {
         if let Some(node_id) = request.last_node.filter(|_| !cluster.is_placed(request)) {
             place_pinned(cluster, request, &[node_id], placements);
@@ -151,8 +155,9 @@ fn place_group(
     }
 }
 
-/// Gives followed tasks the nodes of their predecessors, unless those are in trouble. The followers make such a node the
-/// fullest, so ranking would take the task away from them, and those that have data could never come after it.
+/// Gives followed tasks the nodes of their predecessors, unless those are in trouble. The followers
+/// make such a node the fullest, so ranking would take the task away from them, and those that have
+/// data could never come after it.
 fn place_followed(
     cluster: &mut Cluster,
     group: &[&TaskRequest],
@@ -239,8 +244,9 @@ struct Scope {
 
 /// Places tasks of a small group without a look at every node. Returns how many it placed.
 ///
-/// The least loaded node without a task of the service is the best by [`Rank`], and in a large cluster it is among
-/// the first of the nodes in order of load. Where it is not, ranking takes over.
+/// The least loaded node without a task of the service is the best by [`Rank`], and in a large
+/// cluster it is among the first of the nodes in order of load. Where it is not, ranking takes
+/// over.
 fn walk(
     cluster: &mut Cluster,
     group: &[&TaskRequest],

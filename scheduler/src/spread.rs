@@ -1,9 +1,9 @@
 //! Which of the nodes that fit comes first.
 //!
-//! Without placement preferences: nodes that do not keep failing the service, then fewest missed affinities, then
-//! fewest tasks of the service, then fewest tasks, then the lowest id.
-//! With preferences the nodes form a tree, one level per preference, one branch per
-//! value, and the branch with the fewest tasks of the service comes first on each level.
+//! Without placement preferences: nodes that do not keep failing the service, then fewest missed
+//! affinities, then fewest tasks of the service, then fewest tasks, then the lowest id. With
+//! preferences the nodes form a tree, one level per preference, one branch per value, and the
+//! branch with the fewest tasks of the service comes first on each level.
 
 use crate::constraint::Key;
 use shoal_model::{Node, NodeId};
@@ -42,7 +42,8 @@ struct Branch {
 pub(crate) struct Ranking {
     keys: Vec<Option<Key>>,
     branches: Vec<Branch>,
-    /// The way to the candidate that [`Ranking::next`] returned last: (branch, place of the child, child).
+    /// The way to the candidate that [`Ranking::next`] returned last: (branch, place of the child,
+    /// child).
     path: Vec<(usize, usize, usize)>,
     leaf: usize,
 }
@@ -63,7 +64,8 @@ impl Ranking {
         self.keys.is_empty()
     }
 
-    /// Makes the tasks that a node already has weigh in its branches, and the node a candidate if it has a rank.
+    /// Makes the tasks that a node already has weigh in its branches, and the node a candidate if
+    /// it has a rank.
     pub(crate) fn add(&mut self, node: &Node, service_tasks: u32, rank: Option<Rank>) {
         let mut branch = 0;
         self.branches[0].tasks += u64::from(service_tasks);
@@ -110,7 +112,8 @@ impl Ranking {
                 self.leaf = branch;
                 return Some(rank);
             }
-            // Nothing is left down there: close this branch and look again. The root has no parent to close it.
+            // Nothing is left down there: close this branch and look again. The root has no parent
+            // to close it.
             let (parent, _, _) = *self.path.last()?;
             self.branches[parent].open.pop_first();
         }

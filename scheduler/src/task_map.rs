@@ -1,4 +1,5 @@
-//! A map by task id that is small while it holds few tasks: most services have some, and there may be very many services.
+//! A map by task id that is small while it holds few tasks: most services have some, and there may
+//! be very many services.
 
 use shoal_model::TaskId;
 use std::collections::BTreeMap;

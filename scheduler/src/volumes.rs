@@ -49,7 +49,8 @@ impl Volumes {
         }
     }
 
-    /// Binds the request's slot to its volumes on a node, ahead of the store, so that the next placement sees them.
+    /// Binds the request's slot to its volumes on a node, ahead of the store, so that the next
+    /// placement sees them.
     pub(crate) fn bind(
         &mut self,
         request: &TaskRequest,

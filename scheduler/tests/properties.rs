@@ -277,7 +277,8 @@ fn allowed(node: &Node, task: &Task, used: &Use) -> bool {
         && task.ports.iter().all(|port| !used.ports.contains(&port.published))
 }
 
-/// The rule of placement written down naively: each task in order goes to the best of all nodes that allow it.
+/// The rule of placement written down naively: each task in order goes to the best of all nodes
+/// that allow it.
 fn naive(world: &World) -> Vec<(TaskId, NodeId)> {
     let mut tasks = world.tasks.clone();
     let mut placements = Vec::new();
@@ -333,7 +334,8 @@ proptest! {
 
     #[test]
     fn an_incremental_view_is_the_full_one(world in related_worlds()) {
-        // Everything comes late, twice, and partly goes: the view must end where a fresh one starts.
+        // Everything comes late, twice, and partly goes: the view must end where a fresh one
+        // starts.
         let mut cluster = Cluster::new();
         world.tasks.iter().for_each(|task| cluster.upsert_task(task));
         world.nodes.iter().for_each(|node| {

@@ -1,4 +1,5 @@
-//! Process 1 of the guest: makes the machine's files its own, starts the runner, buries the dead, switches off.
+//! Process 1 of the guest: makes the machine's files its own, starts the runner, buries the dead,
+//! switches off.
 
 use crate::plan::{self, Plan};
 use crate::{RUNNER_ARG, initramfs, machine, runner};
@@ -53,7 +54,8 @@ fn prepare() -> Result<()> {
     offer_modules(&plan.modules)
 }
 
-/// As switch_root(8) does it. The kernel's own threads share this process's root, so that they find `modprobe`.
+/// As switch_root(8) does it. The kernel's own threads share this process's root, so that they find
+/// `modprobe`.
 fn enter_root() -> Result<()> {
     std::env::set_current_dir("/root")?;
     let none = None::<&str>;

@@ -1,4 +1,5 @@
-//! The guest's first file system: this program, the modules that it needs to see more, and the plan.
+//! The guest's first file system: this program, the modules that it needs to see more, and the
+//! plan.
 
 use std::path::{Path, PathBuf};
 
@@ -34,7 +35,8 @@ impl Archive {
         self.entries += 1;
         let bytes = data.len() as u32;
         let name_bytes = name.len() as u32 + 1;
-        // Inode, mode, owner, group, links, time, size, device and its kind twice, length of the name, checksum.
+        // Inode, mode, owner, group, links, time, size, device and its kind twice, length of the
+        // name, checksum.
         let fields = [self.entries, mode, 0, 0, 1, 0, bytes, 0, 0, 0, 0, name_bytes, 0];
         self.bytes.extend(b"070701");
         for field in fields {

@@ -28,7 +28,8 @@ impl Kernel {
         self.root.join("lib/modules").join(&self.release)
     }
 
-    /// Files of these modules and of all that they need, in the order in which they load. Built-in modules have none.
+    /// Files of these modules and of all that they need, in the order in which they load. Built-in
+    /// modules have none.
     pub(crate) fn load_order(&self, names: &[&str]) -> Result<Vec<PathBuf>> {
         let path = self.modules().join("modules.dep");
         let text = std::fs::read_to_string(&path)
@@ -89,7 +90,8 @@ fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// `modules.dep` has a line `file: file…` for each module: its dependencies, the last to be loaded first.
+/// `modules.dep` has a line `file: file…` for each module: its dependencies, the last to be loaded
+/// first.
 fn load_order(dependencies: &str, names: &[&str]) -> Vec<String> {
     let needs: BTreeMap<&str, (&str, &str)> = dependencies
         .lines()

@@ -11,7 +11,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// Longest time for everything, by this machine's clock. The cases need 20 minutes of a processor, which may be shared.
+/// Longest time for everything, by this machine's clock. The cases need 20 minutes of a processor,
+/// which may be shared.
 const WALL_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 /// Memory of the guest.
 const MEMORY_MIB: u32 = 3072;
@@ -19,8 +20,9 @@ const MEMORY_MIB: u32 = 3072;
 const DISK_BYTES: u64 = 4 << 30;
 /// Names of the machine's files and of the disk, for the guest.
 pub(crate) const FILES_TAG: &str = "machine";
-/// The modules that the guest needs before it sees this machine's files; it loads all others by itself, as any Debian
-/// does. `crc32c` is not in the dependencies of modules that request it by name.
+/// The modules that the guest needs before it sees this machine's files; it loads all others by
+/// itself, as any Debian does. `crc32c` is not in the dependencies of modules that request it by
+/// name.
 const FIRST_MODULES: &[&str] =
     &["crc32c_generic", "virtio_pci", "virtio_blk", "9pnet_virtio", "9p", "overlay", "ext4"];
 
@@ -53,8 +55,9 @@ pub(crate) fn run(dir: &Path, kernel: &Kernel, plan: &Plan) -> Result<()> {
 fn start(kernel: &Kernel, initrd: &Path, disk: &Path) -> Result<Child> {
     let mut command = Command::new("qemu-system-x86_64");
     command.args(["-nodefaults", "-nographic", "-no-reboot", "-nic", "none"]);
-    // No help from this machine's processor is wanted, whatever it has. The guest's clock counts its instructions: a busy
-    // machine makes the tests longer and not late, so that they need no other deadlines here than elsewhere.
+    // No help from this machine's processor is wanted, whatever it has. The guest's clock counts
+    // its instructions: a busy machine makes the tests longer and not late, so that they need no
+    // other deadlines here than elsewhere.
     command.args(["-accel", "tcg", "-cpu", "max", "-smp", "1"]);
     command.args(["-icount", "shift=0,align=off,sleep=on"]);
     command.arg("-m").arg(format!("{MEMORY_MIB}M"));

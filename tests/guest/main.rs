@@ -1,8 +1,10 @@
-//! Tests on another kernel: a machine of QEMU's with Debian's kernel, where control groups are of the second generation
-//! only, and WireGuard is in the kernel. `cargo xtask guest` runs it, as root.
+//! Tests on another kernel: a machine of QEMU's with Debian's kernel, where control groups are of
+//! the second generation only, and WireGuard is in the kernel. `cargo xtask guest` runs it, as
+//! root.
 //!
-//! The machine sees this one's files, read-only, and writes to its own memory and to a disk of its own. This program
-//! makes and starts it, and is also its process 1, which runs the tests there and switches it off.
+//! The machine sees this one's files, read-only, and writes to its own memory and to a disk of its
+//! own. This program makes and starts it, and is also its process 1, which runs the tests there and
+//! switches it off.
 
 mod boot;
 mod cases;
@@ -84,7 +86,8 @@ fn programs(names: &[String]) -> Result<Vec<(String, PathBuf)>> {
     let mut command = Command::new(cargo);
     command.current_dir(root).args(["test", "--no-run"]);
     command.arg("--message-format=json-render-diagnostics");
-    // All, whatever is wanted: with other packages cargo would build other variants of what they share.
+    // All, whatever is wanted: with other packages cargo would build other variants of what they
+    // share.
     command.arg("--workspace");
     command.stderr(std::process::Stdio::inherit());
     let output = command.output().context("failed to run cargo")?;

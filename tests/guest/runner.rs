@@ -91,7 +91,8 @@ fn run(case: &Case, plan: &Plan) -> Result<u32> {
     summary.judge(plan.filters.is_empty(), case)
 }
 
-/// Waits for a program; one that takes too long is killed with everything that it started in its process group.
+/// Waits for a program; one that takes too long is killed with everything that it started in its
+/// process group.
 fn wait(child: &mut Child, wait_max: Duration) -> Result<()> {
     let began = Instant::now();
     loop {
@@ -140,7 +141,8 @@ impl Summary {
         }
     }
 
-    /// A case without tests has proven nothing, and one that left tests out only what it says itself.
+    /// A case without tests has proven nothing, and one that left tests out only what it says
+    /// itself.
     fn judge(&self, whole: bool, case: &Case) -> Result<u32> {
         if !self.seen {
             bail!("it did not say how its tests ended");

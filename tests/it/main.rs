@@ -1,7 +1,7 @@
 //! Multi-host tests: the real binary on the real kernel, hosts as namespaces of this machine.
 //!
-//! They need root and the packages that `cargo xtask test` installs. Several run at a time, each with hosts of
-//! its own, so no test may assume that it is alone on the machine.
+//! They need root and the packages that `cargo xtask test` installs. Several run at a time, each
+//! with hosts of its own, so no test may assume that it is alone on the machine.
 //!
 //! Each folder is an area, with its scripts beside its tests, and `harness` has what they share.
 //! A module `ci` or `long` in a test's path chooses its lane; CONTRIBUTING.md says how.

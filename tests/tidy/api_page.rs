@@ -68,7 +68,8 @@ fn route(title: &str, operation: &Value) -> String {
     text + &table("parameter", rows.collect())
 }
 
-/// A table of an object's fields, a list of the alternatives of an enum, or else the name of the type.
+/// A table of an object's fields, a list of the alternatives of an enum, or else the name of the
+/// type.
 fn definition(schema: &Value) -> String {
     let fields = entries(&schema["properties"]).map(|(name, it)| {
         let is_required = items(&schema["required"]).any(|required| required == name);

@@ -1,4 +1,5 @@
-//! Errors have types: no production code fails with a bare text, which no caller could tell from another.
+//! Errors have types: no production code fails with a bare text, which no caller could tell from
+//! another.
 
 use crate::{root, source_files};
 use std::path::Path;

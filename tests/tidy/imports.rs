@@ -1,7 +1,7 @@
 //! Finds out which files import which others.
 //!
-//! A file imports another if it names one of its items by a path. Declaring a module or re-exporting an item is not
-//! an import, and tests may import anything.
+//! A file imports another if it names one of its items by a path. Declaring a module or
+//! re-exporting an item is not an import, and tests may import anything.
 
 use crate::{root, source_files};
 use std::collections::BTreeMap;
@@ -33,7 +33,8 @@ pub(crate) fn production_files() -> Vec<File> {
     files
 }
 
-/// All imports among `files`. One that goes through a re-export counts for the file that defines the item.
+/// All imports among `files`. One that goes through a re-export counts for the file that defines
+/// the item.
 pub(crate) fn imports(files: &[File]) -> Vec<Import<'_>> {
     let modules: BTreeMap<_, _> = files.iter().map(|(name, _)| (module(name), &**name)).collect();
     let mut aliases = BTreeMap::new();

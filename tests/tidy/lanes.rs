@@ -24,7 +24,8 @@ fn nextest_names_only_modules_that_exist() {
     assert!(modules.is_empty(), "not in tests/it: {modules:#?}");
 }
 
-/// Slow tests go into a module `ci` or `long`. `#[ignore]` hides a test from every machine, unless a command of xtask asks for it.
+/// Slow tests go into a module `ci` or `long`. `#[ignore]` hides a test from every machine, unless
+/// a command of xtask asks for it.
 #[test]
 fn an_ignored_test_names_the_command_that_runs_it() {
     let mut files = Vec::new();

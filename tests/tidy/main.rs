@@ -3,6 +3,7 @@
 mod api_page;
 mod book;
 mod circles;
+mod comments;
 mod errors;
 mod imports;
 mod lanes;
@@ -27,7 +28,8 @@ const ATOMIC_FILE: &str = "shoal-atomic-file";
 const SPAWN: &str = "shoal-spawn";
 /// Every crate that retries may depend on this one.
 const BACKOFF: &str = "shoal-backoff";
-/// Which crate of ours may depend on which. Transitive arrows need not be repeated, but are allowed.
+/// Which crate of ours may depend on which. Transitive arrows need not be repeated, but are
+/// allowed.
 const ARROWS: &[(&str, &[&str])] = &[
     (ATOMIC_FILE, &[]),
     (SPAWN, &[]),
@@ -269,7 +271,8 @@ fn arrows_point_at_something_purer() {
     assert!(wrong.is_empty(), "arrows that are not in the picture: {wrong:?}");
 }
 
-/// On macOS that library reads the keychain, and then the client can only be linked with Apple's SDK.
+/// On macOS that library reads the keychain, and then the client can only be linked with Apple's
+/// SDK.
 #[test]
 fn one_crate_reads_the_authorities_of_the_system() {
     let all = dependencies();
@@ -382,7 +385,8 @@ fn public_types_and_functions_are_documented() {
         let mut documented = false;
         for line in std::fs::read_to_string(&path).expect("text").lines().map(str::trim) {
             let kind = line.strip_prefix("pub ").and_then(|rest| rest.split(' ').next());
-            // An endpoint of the API has its description as an argument, from which the reference is made.
+            // An endpoint of the API has its description as an argument, from which the reference
+            // is made.
             documented |= line.starts_with("pub const") && line.contains(": Endpoint");
             if !documented && kind.is_some_and(|kind| KINDS.contains(&kind)) {
                 bare.push(format!("{}: {line}", path.display()));
@@ -396,7 +400,8 @@ fn public_types_and_functions_are_documented() {
     assert!(bare.is_empty(), "without a doc comment: {bare:#?}");
 }
 
-/// Two fields with one tag would share a section, and a reader that knows only one of them would misread it.
+/// Two fields with one tag would share a section, and a reader that knows only one of them would
+/// misread it.
 #[test]
 fn no_two_added_fields_have_the_same_tag() {
     let mut files = Vec::new();

@@ -1,6 +1,8 @@
-//! Keeps the promises of docs/reference/stability.md: a name that scripts and programs may rely on never disappears.
+//! Keeps the promises of docs/reference/stability.md: a name that scripts and programs may rely on
+//! never disappears.
 //!
-//! `promised.txt` has those names. `SHOAL_UPDATE_GOLDEN=1 cargo xtask test released` adds the new ones, and removes none.
+//! `promised.txt` has those names. `SHOAL_UPDATE_GOLDEN=1 cargo xtask test released` adds the new
+//! ones, and removes none.
 
 #![expect(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -8,7 +10,8 @@ use crate::root;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The names that each owner has: the flags of a command, the parameters of a route, the fields of a type, and so on.
+/// The names that each owner has: the flags of a command, the parameters of a route, the fields of
+/// a type, and so on.
 type Names = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
@@ -74,7 +77,8 @@ fn commands() -> Names {
     found
 }
 
-/// Each route with its parameters, and each type with its fields and words, from the generated OpenAPI document.
+/// Each route with its parameters, and each type with its fields and words, from the generated
+/// OpenAPI document.
 fn api() -> Names {
     let document: Value = page("openapi.json").parse().unwrap();
     let mut found = Names::new();
@@ -110,8 +114,8 @@ fn others() -> Names {
     Names::from([("metrics".to_owned(), metrics), ("stack keys".to_owned(), keys)])
 }
 
-/// The names on a page that have one of the `prefixes`. The page is written by hand, so a name counts only while it is
-/// also a string in the code of the folder `dir`.
+/// The names on a page that have one of the `prefixes`. The page is written by hand, so a name
+/// counts only while it is also a string in the code of the folder `dir`.
 fn documented(name: &str, prefixes: &[&str], dir: &str) -> BTreeSet<String> {
     let files = std::fs::read_dir(root().join(dir)).unwrap().map(|entry| entry.unwrap().path());
     let files = files.filter(|path| path.is_file() && !path.ends_with("tests.rs"));

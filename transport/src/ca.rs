@@ -1,7 +1,8 @@
 //! The certificate authority of a cluster: pure cryptography, no store, no clock.
 //!
 //! A node certificate identifies the node: common name = node id, organisational unit = role,
-//! organisation = cluster id. Everything in a signing request except its key is ignored: the issuer sets the subject.
+//! organisation = cluster id. Everything in a signing request except its key is ignored: the issuer
+//! sets the subject.
 
 pub mod site;
 
@@ -28,7 +29,8 @@ use x509_cert::serial_number::SerialNumber;
 use x509_cert::time::{Time, Validity};
 use x509_cert::{Certificate, TbsCertificate, Version};
 
-/// How far before its issue a certificate is valid already, for peers that refuse one from the future, as 0.1.0 does.
+/// How far before its issue a certificate is valid already, for peers that refuse one from the
+/// future, as 0.1.0 does.
 pub const BACKDATE: Duration = Duration::from_secs(3600);
 
 /// Life of a root certificate: 20 years.
@@ -162,8 +164,8 @@ impl Authority {
         sha256(&self.certificate_der)
     }
 
-    /// Issues a certificate for `subject` with the key of `request`, valid from [`BACKDATE`] before `now` until
-    /// `validity` after it.
+    /// Issues a certificate for `subject` with the key of `request`, valid from [`BACKDATE`] before
+    /// `now` until `validity` after it.
     ///
     /// # Errors
     /// [`CaError::Sign`].

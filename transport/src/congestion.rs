@@ -1,8 +1,10 @@
-//! Congestion control with a lowest rate, for connections on which heartbeats wait behind other messages.
+//! Congestion control with a lowest rate, for connections on which heartbeats wait behind other
+//! messages.
 //!
-//! Cubic takes every lost packet for a full link. With round trips of 300 ms and 1 % loss, it sends some 40 kB a second,
-//! however wide the link is. One large config would then hold up a node's lease until its tasks are fenced. With short
-//! round trips, Cubic's own smallest window is enough for the lowest rate, and nothing changes.
+//! Cubic takes every lost packet for a full link. With round trips of 300 ms and 1 % loss, it sends
+//! some 40 kB a second, however wide the link is. One large config would then hold up a node's
+//! lease until its tasks are fenced. With short round trips, Cubic's own smallest window is enough
+//! for the lowest rate, and nothing changes.
 
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
@@ -10,7 +12,8 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Cubic, whose window stays large enough for `bytes_per_second`, as far as its initial window allows.
+/// Cubic, whose window stays large enough for `bytes_per_second`, as far as its initial window
+/// allows.
 pub(crate) struct FlooredConfig {
     pub(crate) cubic: Arc<CubicConfig>,
     pub(crate) bytes_per_second: u32,

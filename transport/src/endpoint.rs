@@ -1,10 +1,12 @@
 //! QUIC on one UDP socket: serves calls and makes them.
 //!
-//! How a lost peer is noticed: a restarted daemon answers packets of its former connections with a stateless reset,
-//! whose key derives from the node's key, so calls fail at once and the next one dials again. A host that is cut off
-//! sends nothing: callers have deadlines ([`crate::call`]); after [`EndpointOptions::silence_max`] without a packet (a
-//! peer that is up answers keep-alives more often than that) the next call dials a new connection, which fails after
-//! [`EndpointOptions::dial_timeout`]; and streams that wait for the peer end after [`EndpointOptions::idle_timeout`].
+//! How a lost peer is noticed: a restarted daemon answers packets of its former connections with a
+//! stateless reset, whose key derives from the node's key, so calls fail at once and the next one
+//! dials again. A host that is cut off sends nothing: callers have deadlines ([`crate::call`]);
+//! after [`EndpointOptions::silence_max`] without a packet (a peer that is up answers keep-alives
+//! more often than that) the next call dials a new connection, which fails after
+//! [`EndpointOptions::dial_timeout`]; and streams that wait for the peer end after
+//! [`EndpointOptions::idle_timeout`].
 
 use crate::congestion::FlooredConfig;
 use crate::identity::{Identity, IdentityHandle};
@@ -45,38 +47,42 @@ use tracing::error;
 
 pub use crate::server::PeerLimits;
 
-/// Round-trip time that is assumed before the first measurement; the first retransmission comes after three of them.
+/// Round-trip time that is assumed before the first measurement; the first retransmission comes
+/// after three of them.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// Bytes sent before the first acknowledgement of a connection: a burst that default socket buffers hold.
+/// Bytes sent before the first acknowledgement of a connection: a burst that default socket buffers
+/// hold.
 const INITIAL_CONGESTION_WINDOW_BYTES: u64 = 64 << 10;
 
 /// About 1 Mbit/s, at which the largest secret arrives in four seconds.
 const CONTROL_BYTES_PER_SECOND_MIN: u32 = 128 << 10;
 
-/// Largest packets that are tried, for networks with jumbo frames and for the loopback interface: 9000 bytes less the
-/// heads of IPv6 and UDP.
+/// Largest packets that are tried, for networks with jumbo frames and for the loopback interface:
+/// 9000 bytes less the heads of IPv6 and UDP.
 const PACKET_BYTES_MAX: u16 = 8_952;
 
 /// The size that QUIC may use on every path.
 const PACKET_BYTES_MIN: u16 = 1_200;
 
-/// A peer acknowledges immediately after this many packets, and fewer within [`ACK_DELAY_MAX`]. Answers carry
-/// acknowledgements along, so that most packets that hold nothing else are saved.
+/// A peer acknowledges immediately after this many packets, and fewer within [`ACK_DELAY_MAX`].
+/// Answers carry acknowledgements along, so that most packets that hold nothing else are saved.
 const PACKETS_PER_ACK: u32 = 10;
 
 /// Longest wait for an answer that carries an acknowledgement, as in TCP.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(20);
 
-/// Room for packets that wait until the endpoint's thread has its turn. The system's own 208 KiB hold some ten of the
-/// largest packets, fewer than one full message to a follower of Raft.
+/// Room for packets that wait until the endpoint's thread has its turn. The system's own 208 KiB
+/// hold some ten of the largest packets, fewer than one full message to a follower of Raft.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
-/// Dials that may wait for their handshake. In a longer queue they would wait until their callers have given up.
+/// Dials that may wait for their handshake. In a longer queue they would wait until their callers
+/// have given up.
 const DIALS_WAITING_MAX: usize = 512;
 
-/// A peer that has answered is not dead, but it may be far away. So the rest of its handshake, which takes further round
-/// trips and may lose packets, gets this many times the [`EndpointOptions::dial_timeout`].
+/// A peer that has answered is not dead, but it may be far away. So the rest of its handshake,
+/// which takes further round trips and may lose packets, gets this many times the
+/// [`EndpointOptions::dial_timeout`].
 const HANDSHAKE_PATIENCE: u32 = 3;
 
 /// How long [`Endpoint::shutdown`] waits for peers to learn of it.
@@ -89,18 +95,22 @@ pub struct EndpointOptions {
     pub idle_timeout: Duration,
     /// A packet is sent at least this often.
     pub keep_alive: Duration,
-    /// For a worker, these two times and the next two may be stretched by up to this factor: see [`RpcHandler::slowdown`].
+    /// For a worker, these two times and the next two may be stretched by up to this factor: see
+    /// [`RpcHandler::slowdown`].
     pub slowdown_max: u32,
     /// A connection that is silent for this long gets no more calls.
     pub silence_max: Duration,
-    /// Longest wait for the first answer of a peer that is dialled. The rest of the handshake may take three times as long.
+    /// Longest wait for the first answer of a peer that is dialled. The rest of the handshake may
+    /// take three times as long.
     pub dial_timeout: Duration,
-    /// A connection that this endpoint has dialled is closed once it has carried no call for this long, or at most twice
-    /// as long.
+    /// A connection that this endpoint has dialled is closed once it has carried no call for this
+    /// long, or at most twice as long.
     pub unused_max: Duration,
-    /// Whether connections to managers stay open without calls, so that an election need not wait for a handshake.
+    /// Whether connections to managers stay open without calls, so that an election need not wait
+    /// for a handshake.
     pub keeps_managers: bool,
-    /// Both ends of a connection search for the largest packet that gets through, up to this size in bytes.
+    /// Both ends of a connection search for the largest packet that gets through, up to this size
+    /// in bytes.
     pub packet_bytes_max: u16,
     /// Maximum bytes in flight on one stream.
     pub stream_window_bytes: u32,
@@ -110,17 +120,20 @@ pub struct EndpointOptions {
     pub manager: PeerLimits,
     /// The limits for a worker's connection.
     pub worker: PeerLimits,
-    /// Makes stateless resets recognisable after a restart: [`crate::NodeKey::derive_secret`] with a label of this
-    /// endpoint. Without it the secret derives from the identity at the start, else it is random.
+    /// Makes stateless resets recognisable after a restart: [`crate::NodeKey::derive_secret`] with
+    /// a label of this endpoint. Without it the secret derives from the identity at the start, else
+    /// it is random.
     pub reset_secret: Option<[u8; 32]>,
 }
 
 impl EndpointOptions {
-    /// Returns the options for Raft, sessions and calls: messages are small, and a dead peer is noticed quickly.
+    /// Returns the options for Raft, sessions and calls: messages are small, and a dead peer is
+    /// noticed quickly.
     pub fn control() -> Self {
         Self {
             idle_timeout: Duration::from_secs(2),
-            // Longer than the period of a session's heartbeats, which then make keep-alives needless.
+            // Longer than the period of a session's heartbeats, which then make keep-alives
+            // needless.
             keep_alive: Duration::from_millis(600),
             slowdown_max: SLOWDOWN_MAX,
             silence_max: Duration::from_secs(1),
@@ -136,8 +149,9 @@ impl EndpointOptions {
         }
     }
 
-    /// Returns the options for a node's own calls, such as its session. The search for a packet size is left out: it
-    /// takes some 150 packets for each connection, and thousands of nodes may connect at once.
+    /// Returns the options for a node's own calls, such as its session. The search for a packet
+    /// size is left out: it takes some 150 packets for each connection, and thousands of nodes may
+    /// connect at once.
     pub fn outgoing() -> Self {
         Self {
             packet_bytes_max: PACKET_BYTES_MIN,
@@ -148,7 +162,8 @@ impl EndpointOptions {
         }
     }
 
-    /// Returns the options for blobs, logs and volumes: there are few streams, with much data in flight.
+    /// Returns the options for blobs, logs and volumes: there are few streams, with much data in
+    /// flight.
     pub fn bulk() -> Self {
         Self {
             idle_timeout: Duration::from_secs(10),
@@ -215,8 +230,9 @@ impl std::fmt::Debug for Endpoint {
 }
 
 impl Endpoint {
-    /// Binds `addr`. Must be called inside a tokio runtime, which then drives this endpoint. Without an identity
-    /// every incoming packet is dropped until [`IdentityHandle::swap`] brings one.
+    /// Binds `addr`. Must be called inside a tokio runtime, which then drives this endpoint.
+    /// Without an identity every incoming packet is dropped until [`IdentityHandle::swap`] brings
+    /// one.
     ///
     /// # Errors
     /// See [`BindError`].
@@ -312,8 +328,8 @@ impl Endpoint {
         self.0.tracker.spawn(server.run(self.0.quic.clone()).boxed())
     }
 
-    /// Moves to a free port, which it returns, and lets go of the old one. Calls that others have open with this
-    /// endpoint end. Must be called inside the runtime that drives it.
+    /// Moves to a free port, which it returns, and lets go of the old one. Calls that others have
+    /// open with this endpoint end. Must be called inside the runtime that drives it.
     ///
     /// # Errors
     /// No socket can be had.
@@ -351,7 +367,8 @@ impl Endpoint {
         }
     }
 
-    /// Opens a stream for an open method without showing a certificate. The peer's root must have `root_digest`.
+    /// Opens a stream for an open method without showing a certificate. The peer's root must have
+    /// `root_digest`.
     pub(crate) async fn open_anonymous(
         &self,
         addr: SocketAddr,
@@ -386,7 +403,8 @@ impl Endpoint {
             let found = Box::new(peer);
             return Err(TransportError::WrongPeer { addr, expected, found });
         }
-        // With the small window of an unauthenticated peer, one answer that is not read would hold up all others.
+        // With the small window of an unauthenticated peer, one answer that is not read would hold
+        // up all others.
         connection.set_receive_window(VarInt::from_u32(self.0.options.manager.window_bytes));
         let is_kept = self.0.options.keeps_managers && peer.role == NodeRole::Manager;
         Ok(Link {
@@ -437,7 +455,8 @@ impl Endpoint {
             .map_err(failed)
     }
 
-    /// How long a worker waits for a manager. If thousands gave up and dialled again, none of them would be served.
+    /// How long a worker waits for a manager. If thousands gave up and dialled again, none of them
+    /// would be served.
     fn slowed(&self, time: Duration) -> Duration {
         let is_worker = self.0.identity.current().is_some_and(|own| own.role() == NodeRole::Worker);
         let slowdown = (*self.0.slowdown.borrow()).min(self.0.options.slowdown_max).max(1);
@@ -451,8 +470,8 @@ impl Endpoint {
         {
             return Ok(config.clone());
         }
-        // QUIC takes the shorter idle timeout of the two ends, so a worker leaves the choice to its peer, whose
-        // keep-alives fit that choice.
+        // QUIC takes the shorter idle timeout of the two ends, so a worker leaves the choice to its
+        // peer, whose keep-alives fit that choice.
         let is_worker = identity.peer().role == NodeRole::Worker;
         let slowdown = if is_worker { self.0.options.slowdown_max } else { 1 };
         let config = self.client_config(tls::client(identity)?, slowdown)?;
@@ -510,7 +529,8 @@ impl Connector for Endpoint {
         method: Method,
     ) -> Result<RpcStream, TransportError> {
         let mut last = None;
-        // A connection may have died since its last use; that shows when a stream is opened, before anything is sent.
+        // A connection may have died since its last use; that shows when a stream is opened, before
+        // anything is sent.
         for _attempt in 0..2 {
             let identity = self.0.identity.current().ok_or(TransportError::NoIdentity)?;
             let silence_max = self.slowed(self.0.options.silence_max);
@@ -529,7 +549,8 @@ impl Connector for Endpoint {
                 if dialled {
                     break;
                 }
-                // A node that was promoted since shows another certificate on a new connection only.
+                // A node that was promoted since shows another certificate on a new connection
+                // only.
                 self.0.pool.forget(addr, &link);
                 continue;
             }
@@ -575,8 +596,8 @@ fn random_secret() -> Result<[u8; 32], BindError> {
 /// Bytes of a connection id.
 const CONNECTION_ID_BYTES: usize = 8;
 
-/// Gives out random connection ids. quinn's own generator takes ids of a former process for foreign ones and stays
-/// silent; a restarted daemon has to answer them with a stateless reset.
+/// Gives out random connection ids. quinn's own generator takes ids of a former process for foreign
+/// ones and stays silent; a restarted daemon has to answer them with a stateless reset.
 #[derive(Debug)]
 struct RandomIds;
 

@@ -1,6 +1,7 @@
 //! Has certificates signed by a service outside the cluster, in CFSSL's protocol over mutual TLS.
 //!
-//! The service's answer is checked: it must be the certificate that was asked for, and one that nodes accept.
+//! The service's answer is checked: it must be the certificate that was asked for, and one that
+//! nodes accept.
 
 use crate::ca::{BACKDATE, SigningRequest, Subject};
 use crate::files::pem;
@@ -100,7 +101,8 @@ pub struct Order<'a> {
 /// # Errors
 /// See [`ExternalError`].
 pub async fn sign(service: &ExternalCa, order: Order<'_>) -> Result<Vec<u8>, ExternalError> {
-    // A signing service copies the contents of a request, and any holder of a token can write a request.
+    // A signing service copies the contents of a request, and any holder of a token can write a
+    // request.
     let request_der = order.request.bare_der().ok_or(ExternalError::Request)?;
     let Subject { node_id, role, cluster_id } = order.subject;
     let mut body = json!({
@@ -155,7 +157,8 @@ fn check(der: &[u8], order: &Order<'_>) -> Result<(), ExternalError> {
     }
     let validity = parsed.tbs_certificate.validity;
     let [from, until] = [validity.not_before, validity.not_after].map(|it| it.to_unix_duration());
-    // A node assumes that its certificate is backdated, and would renew one with a shorter life too late.
+    // A node assumes that its certificate is backdated, and would renew one with a shorter life too
+    // late.
     if until.saturating_sub(from) < BACKDATE * 2 {
         return Err(ExternalError::Life);
     }

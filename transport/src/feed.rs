@@ -1,6 +1,7 @@
 //! Keeps a node's feed open with whichever manager leads.
 //!
-//! A feed is a call that lasts: the leader sends what the node must know, and the node sends its reports back.
+//! A feed is a call that lasts: the leader sends what the node must know, and the node sends its
+//! reports back.
 
 use crate::rpc::{Connector, Expect};
 use crate::stream::RpcStream;
@@ -13,7 +14,8 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The first pause before a feed is opened again with the same manager. It doubles up to [`REOPEN_MAX`].
+/// The first pause before a feed is opened again with the same manager. It doubles up to
+/// [`REOPEN_MAX`].
 const REOPEN_MIN: Duration = Duration::from_millis(50);
 const REOPEN_MAX: Duration = Duration::from_secs(2);
 
@@ -24,7 +26,8 @@ pub struct Leader {
     pub expect: Expect,
 }
 
-/// Yields the leader at the start and after each change. `None` means that the node is in touch with no leader.
+/// Yields the leader at the start and after each change. `None` means that the node is in touch
+/// with no leader.
 pub type Leaders = BoxStream<'static, Option<Leader>>;
 
 /// A node's end of a feed.
@@ -36,7 +39,8 @@ pub trait Feed: Sync {
 
     /// Works on one stream until it fails. The future is dropped when the leader changes.
     ///
-    /// It sets `has_received` once a message has arrived. The next stream is then opened after the shortest pause.
+    /// It sets `has_received` once a message has arrived. The next stream is then opened after the
+    /// shortest pause.
     fn exchange(
         &self,
         stream: RpcStream,

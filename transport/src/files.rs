@@ -1,7 +1,7 @@
 //! The identity on disk: `<data-root>/certs/node.key` and `node.crt`, both PEM.
 //!
-//! `node.crt` holds the node's certificate followed by the roots, so that one rename changes all. Every file is
-//! written under a temporary name, synced, renamed, and its folder synced.
+//! `node.crt` holds the node's certificate followed by the roots, so that one rename changes all.
+//! Every file is written under a temporary name, synced, renamed, and its folder synced.
 
 use crate::identity::{Identity, IdentityError, NodeKey};
 use base64::Engine as _;
@@ -193,7 +193,8 @@ impl IdentityFiles {
         self.delete(KEY_FILE)
     }
 
-    /// Forgets the certificate: a cluster that has given it out knows this node by its key when it joins again.
+    /// Forgets the certificate: a cluster that has given it out knows this node by its key when it
+    /// joins again.
     ///
     /// # Errors
     /// [`FilesError::Write`].

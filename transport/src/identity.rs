@@ -51,7 +51,8 @@ pub enum IdentityError {
     },
 }
 
-/// A node's private key, ECDSA P-256. A node is its key: it is made once, and every certificate is for it.
+/// A node's private key, ECDSA P-256. A node is its key: it is made once, and every certificate is
+/// for it.
 #[derive(Clone)]
 pub struct NodeKey(Arc<KeyPair>);
 
@@ -88,7 +89,8 @@ impl NodeKey {
         self.0.public.digest
     }
 
-    /// A PKCS#10 request that proves possession of the key. Its subject is empty: the authority fills it in.
+    /// A PKCS#10 request that proves possession of the key. Its subject is empty: the authority
+    /// fills it in.
     ///
     /// # Errors
     /// [`IdentityError::MakeRequest`].
@@ -104,7 +106,8 @@ impl NodeKey {
         request.to_der().map_err(|err| IdentityError::MakeRequest(err.into()))
     }
 
-    /// A secret of this node for one purpose. The same key and label give the same secret in every process.
+    /// A secret of this node for one purpose. The same key and label give the same secret in every
+    /// process.
     pub fn derive_secret(&self, label: &str) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.pkcs8_der());
         let mut secret = [0; 32];
@@ -199,7 +202,8 @@ impl std::fmt::Debug for Identity {
 }
 
 impl Identity {
-    /// Puts together key, certificate and root. An expired certificate is accepted: it can still ask for re-admission.
+    /// Puts together key, certificate and root. An expired certificate is accepted: it can still
+    /// ask for re-admission.
     ///
     /// # Errors
     /// Every [`IdentityError`] about certificates.
@@ -335,7 +339,8 @@ impl Identity {
     }
 }
 
-/// The identity of a running node, which changes when the node joins and when its certificate is renewed.
+/// The identity of a running node, which changes when the node joins and when its certificate is
+/// renewed.
 #[derive(Debug, Clone)]
 pub struct IdentityHandle(Arc<watch::Sender<Option<Identity>>>);
 
@@ -350,7 +355,8 @@ impl IdentityHandle {
         self.0.borrow().clone()
     }
 
-    /// New connections use `identity` from now on; open streams live on with the connection that they have.
+    /// New connections use `identity` from now on; open streams live on with the connection that
+    /// they have.
     pub fn swap(&self, identity: Option<Identity>) {
         self.0.send_replace(identity);
     }

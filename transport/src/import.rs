@@ -1,4 +1,5 @@
-//! Reads a certificate authority that a user brings, and tries it out before any node depends on it.
+//! Reads a certificate authority that a user brings, and tries it out before any node depends on
+//! it.
 
 use crate::ca::{Authority, SigningRequest, Subject};
 use crate::identity::{Identity, NodeKey};

@@ -67,7 +67,8 @@ impl AnonymousConnector for Endpoint {
 
 /// Exchanges a join token for a certificate.
 ///
-/// The manager's certificate is verified against the root whose digest the token carries before the secret is sent.
+/// The manager's certificate is verified against the root whose digest the token carries before the
+/// secret is sent.
 ///
 /// # Errors
 /// See [`JoinError`]. A remote error says what is wrong with the token.
@@ -97,7 +98,8 @@ pub async fn join(
     Ok((identity, response))
 }
 
-/// Whether the node at `addr` shows another root than the token names. The token is neither sent nor used up.
+/// Whether the node at `addr` shows another root than the token names. The token is neither sent
+/// nor used up.
 pub async fn is_foreign(
     connector: &dyn AnonymousConnector,
     addr: SocketAddr,
@@ -174,7 +176,8 @@ fn digests(identity: &Identity) -> Vec<[u8; 32]> {
     identity.roots().map(sha256).collect()
 }
 
-/// Accepts a certificate only along with a root that is `known`. Each step of a root rotation keeps one.
+/// Accepts a certificate only along with a root that is `known`. Each step of a root rotation keeps
+/// one.
 fn accept(
     addr: SocketAddr,
     key: &NodeKey,

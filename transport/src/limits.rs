@@ -16,25 +16,28 @@ pub const WORKER_FRAME_BYTES_MAX: usize = 5 << 20;
 /// Maximum bytes of one frame from a peer that is not a node: 64 KiB.
 pub const OPEN_FRAME_BYTES_MAX: usize = 64 << 10;
 
-/// Memory for all the frames of one worker, both those that are arriving and the decoded ones that are being worked on.
+/// Memory for all the frames of one worker, both those that are arriving and the decoded ones that
+/// are being worked on.
 const WORKER_BUDGET_BYTES: usize = 16 << 20;
 
 /// The memory budget for one connection of a peer that is not a node.
 const UNAUTHENTICATED_BUDGET_BYTES: usize = 256 << 10;
 
-/// A call must begin to send its request within this time, and a short frame must be complete within it.
+/// A call must begin to send its request within this time, and a short frame must be complete
+/// within it.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The slowest link that is waited for. Distance and loss make a link slow, however wide it is.
 const SLOWEST_BYTES_PER_SECOND: usize = 16 << 10;
 
-/// The time that this many bytes take on the slowest link. Add it to the deadline of any message that can be long.
+/// The time that this many bytes take on the slowest link. Add it to the deadline of any message
+/// that can be long.
 pub const fn travel_time(bytes: usize) -> Duration {
     Duration::from_secs((bytes / SLOWEST_BYTES_PER_SECOND) as u64)
 }
 
-/// The memory that one peer may occupy, over all of its calls. Nothing waits for it: a call that finds it used up
-/// fails, so a long frame never holds up a heartbeat.
+/// The memory that one peer may occupy, over all of its calls. Nothing waits for it: a call that
+/// finds it used up fails, so a long frame never holds up a heartbeat.
 #[derive(Debug, Clone)]
 pub(crate) struct Budget {
     bytes: Arc<Semaphore>,
@@ -82,7 +85,8 @@ pub enum LimitError {
 pub(crate) struct CallLimits {
     permissions: Box<dyn Fn() -> Permissions + Send + Sync>,
     needs: Access,
-    /// For the arriving frame, or for the last value. The reader holds that value until it asks for the next one.
+    /// For the arriving frame, or for the last value. The reader holds that value until it asks for
+    /// the next one.
     held: Option<OwnedSemaphorePermit>,
     /// The length of the arriving frame is known, and has been paid for.
     is_announced: bool,
@@ -142,7 +146,8 @@ impl CallLimits {
         Ok(())
     }
 
-    /// Runs `decode` on a complete frame with the memory that is left, and pays for the bytes that it reports.
+    /// Runs `decode` on a complete frame with the memory that is left, and pays for the bytes that
+    /// it reports.
     pub(crate) fn decode<T, E: From<LimitError>>(
         &mut self,
         decode: impl FnOnce(usize) -> Result<(T, usize), E>,

@@ -1,7 +1,8 @@
-//! The texts that people pass around: tokens, the address of an access port, and the link of an invitation.
+//! The texts that people pass around: tokens, the address of an access port, and the link of an
+//! invitation.
 //!
-//! Each carries the *pin*, the SHA-256 of the port's root certificate in hexadecimal. By it a client recognises the cluster
-//! before it shows anything.
+//! Each carries the *pin*, the SHA-256 of the port's root certificate in hexadecimal. By it a
+//! client recognises the cluster before it shows anything.
 
 use std::fmt;
 
@@ -26,7 +27,8 @@ pub fn pin_of_token(text: &str) -> Option<&str> {
     (is_hex(pin) && is_hex(secret)).then_some(pin)
 }
 
-/// `shoal://HOST:PORT/PIN/SECRET` for an invitation. Without the secret, and perhaps the pin, it is only an address.
+/// `shoal://HOST:PORT/PIN/SECRET` for an invitation. Without the secret, and perhaps the pin, it is
+/// only an address.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Link {
     /// `HOST:PORT`.
@@ -36,7 +38,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// Also takes `https://`, `tcp://` or no scheme. `None` for anything else, such as a link that was cut short.
+    /// Also takes `https://`, `tcp://` or no scheme. `None` for anything else, such as a link that
+    /// was cut short.
     pub fn parse(text: &str) -> Option<Self> {
         let (scheme, rest) = text.trim().split_once("://").unwrap_or(("shoal", text.trim()));
         let usual_port = match scheme {

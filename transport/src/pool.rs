@@ -1,6 +1,7 @@
 //! Outgoing connections: one per address, dialled by one caller at a time.
 //!
-//! A connection that carries no calls is closed after a while. Its keep-alives would wake both nodes for ever.
+//! A connection that carries no calls is closed after a while. Its keep-alives would wake both
+//! nodes for ever.
 
 use crate::identity::{Identity, PeerIdentity};
 use crate::limits::Budget;
@@ -99,11 +100,13 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    /// The connection to `addr`, dialled with `dial` if there is none that was shown `identity` and is alive.
+    /// The connection to `addr`, dialled with `dial` if there is none that was shown `identity` and
+    /// is alive.
     ///
-    /// Callers that wait for the same dial share its result, failure included. A connection on which nothing was
-    /// heard for `silence_max` is left to its streams, and a new one is dialled: the peer may have been cut off and
-    /// be back, long before the old connection's retransmission timer tries again.
+    /// Callers that wait for the same dial share its result, failure included. A connection on
+    /// which nothing was heard for `silence_max` is left to its streams, and a new one is dialled:
+    /// the peer may have been cut off and be back, long before the old connection's retransmission
+    /// timer tries again.
     pub(crate) async fn link<F>(
         &self,
         addr: SocketAddr,
@@ -175,8 +178,9 @@ impl Pool {
     }
 }
 
-/// Takes a link out of its slot once it has no user and has sent nothing of a call for `unused_max`. That closes its
-/// connection. A link that is in use must stay: the next call would dial another, and a peer limits their number.
+/// Takes a link out of its slot once it has no user and has sent nothing of a call for
+/// `unused_max`. That closes its connection. A link that is in use must stay: the next call would
+/// dial another, and a peer limits their number.
 async fn close_when_unused(slot: Weak<Slot>, users: Weak<()>, unused_max: Duration) {
     let mut frames_before = None;
     loop {

@@ -1,4 +1,5 @@
-//! Renews the node's certificate while it runs: at a random point of 50 to 80 % of its life, or on request.
+//! Renews the node's certificate while it runs: at a random point of 50 to 80 % of its life, or on
+//! request.
 
 use crate::files::IdentityFiles;
 use crate::identity::{Identity, IdentityHandle};
@@ -67,7 +68,8 @@ pub fn due(identity: &Identity, draw: f64) -> Timestamp {
     issued.plus(life.mul_f64(part))
 }
 
-/// Runs until it is dropped. `renew` asks the managers for a new certificate; a failure is retried with back-off.
+/// Runs until it is dropped. `renew` asks the managers for a new certificate; a failure is retried
+/// with back-off.
 pub async fn run<C, R, F, Fut, E>(mut context: RenewalContext<C, R>, renew: F)
 where
     C: Fn() -> Timestamp,
@@ -94,7 +96,8 @@ where
     }
 }
 
-/// Waits for both `due` and `not_before`, or for a request; false when the identity has changed meanwhile.
+/// Waits for both `due` and `not_before`, or for a request; false when the identity has changed
+/// meanwhile.
 async fn wait_until<C: Fn() -> Timestamp, R>(
     context: &RenewalContext<C, R>,
     changes: &mut tokio::sync::watch::Receiver<Option<Identity>>,
@@ -127,7 +130,8 @@ where
         match renew(old).await {
             Ok(new) => {
                 if let Err(err) = context.files.store(&new) {
-                    // The new certificate is good for this process; after a restart the old one is used.
+                    // The new certificate is good for this process; after a restart the old one is
+                    // used.
                     error!(
                         err = &err as &dyn std::error::Error,
                         "failed to store the renewed certificate"

@@ -21,7 +21,8 @@ pub enum Expect {
     AnyManager,
     /// A node of the cluster.
     AnyNode,
-    /// The node with this id and, where it is known, this key. A former manager can sign a certificate for any id.
+    /// The node with this id and, where it is known, this key. A former manager can sign a
+    /// certificate for any id.
     Node(NodeId, Option<KeyDigest>),
 }
 
@@ -31,7 +32,8 @@ impl Expect {
         Self::Node(manager.node_id, manager.key)
     }
 
-    /// A manager at the address of this entry of a node's list: any one, unless the entry has a key.
+    /// A manager at the address of this entry of a node's list: any one, unless the entry has a
+    /// key.
     pub const fn listed(manager: &ManagerPeer) -> Self {
         if manager.key.is_some() { Self::exactly(manager) } else { Self::AnyManager }
     }
@@ -68,7 +70,8 @@ pub struct Peer {
     pub identity: Option<PeerIdentity>,
 }
 
-/// Why no stream could be opened. Cheap to clone: callers that wait for one connection share its failure.
+/// Why no stream could be opened. Cheap to clone: callers that wait for one connection share its
+/// failure.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum TransportError {
     /// This node has no certificate yet.
@@ -124,10 +127,12 @@ pub trait Connector: Send + Sync + 'static {
         crate::identity::IdentityHandle::new(None)
     }
 
-    /// Takes the cluster's [`shoal_model::Cluster::slowdown`], by which a worker waits longer for managers.
+    /// Takes the cluster's [`shoal_model::Cluster::slowdown`], by which a worker waits longer for
+    /// managers.
     fn set_slowdown(&self, _slowdown: u32) {}
 
-    /// Opens a stream for one call of `method`. The first frame must be sent before the peer learns of it.
+    /// Opens a stream for one call of `method`. The first frame must be sent before the peer learns
+    /// of it.
     ///
     /// # Errors
     /// See [`TransportError`]; nothing has been executed then.
@@ -145,23 +150,25 @@ pub trait RpcHandler: Send + Sync + 'static {
     /// Serves one call. The access table was checked already.
     async fn handle(&self, peer: Peer, method: Method, stream: RpcStream);
 
-    /// The rights of the holder of a valid certificate, by this node's newest knowledge of its id and key. The role in
-    /// the certificate caps them. This is asked for every frame, also on Raft's thread, so it must not block.
+    /// The rights of the holder of a valid certificate, by this node's newest knowledge of its id
+    /// and key. The role in the certificate caps them. This is asked for every frame, also on
+    /// Raft's thread, so it must not block.
     fn rights(&self, caller: &PeerIdentity) -> Access;
 
-    /// False if [`Self::rights`] grants [`Access::Node`] without knowing the key. Such callers share their limits with
-    /// all others at their address.
+    /// False if [`Self::rights`] grants [`Access::Node`] without knowing the key. Such callers
+    /// share their limits with all others at their address.
     fn knows_workers(&self) -> bool {
         true
     }
 
-    /// The cluster's [`shoal_model::Cluster::slowdown`]. It stretches the timeouts of workers' connections. After a
-    /// change, the older ones are closed bit by bit.
+    /// The cluster's [`shoal_model::Cluster::slowdown`]. It stretches the timeouts of workers'
+    /// connections. After a change, the older ones are closed bit by bit.
     fn slowdown(&self) -> u32 {
         1
     }
 
-    /// Ends once [`Self::rights`] may answer differently than at the time of this call, for a caller who has `held`.
+    /// Ends once [`Self::rights`] may answer differently than at the time of this call, for a
+    /// caller who has `held`.
     fn rights_changed(&self, _held: Access) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }

@@ -25,10 +25,12 @@ use tracing::{debug, info, warn};
 /// Maximum number of incoming connections.
 const CONNECTIONS_MAX: usize = 16_384;
 
-/// Maximum number of connections of peers without a certificate, and again of those whose key is not a node's.
+/// Maximum number of connections of peers without a certificate, and again of those whose key is
+/// not a node's.
 const UNAUTHENTICATED_PEERS_MAX: usize = 64;
 
-/// With this many concurrent handshakes or more, a caller must prove that it can receive at its address.
+/// With this many concurrent handshakes or more, a caller must prove that it can receive at its
+/// address.
 const HANDSHAKES_WITHOUT_RETRY_MAX: usize = 256;
 
 /// Maximum number of handshakes at a time.
@@ -40,8 +42,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A peer that is not a node wants one certificate, or one answer.
 const UNAUTHENTICATED_LIFETIME: Duration = Duration::from_secs(30);
 
-/// The connection of a peer that has lost rights stays open this long, so that it can be told, and renew its
-/// certificate. No frame is taken meanwhile that needs those rights.
+/// The connection of a peer that has lost rights stays open this long, so that it can be told, and
+/// renew its certificate. No frame is taken meanwhile that needs those rights.
 const REVOCATION_GRACE: Duration = Duration::from_millis(200);
 
 /// Maximum number of concurrent streams of a peer that is not known to be a node.
@@ -59,7 +61,8 @@ const REPORT_PERIOD: Duration = Duration::from_secs(60);
 /// The handler is asked for the slowdown before each handshake, and at least this often.
 const SLOWDOWN_PERIOD: Duration = Duration::from_secs(10);
 
-/// After a change of the slowdown, workers' connections are closed within this time, so that they don't all dial at once.
+/// After a change of the slowdown, workers' connections are closed within this time, so that they
+/// don't all dial at once.
 const RENEWAL_SPREAD: Duration = Duration::from_secs(20);
 
 /// Sent to a peer with a certificate: its handshake is complete, calls are accepted.
@@ -156,7 +159,8 @@ impl Server {
         }
     }
 
-    /// Accepts connections until the endpoint is closed, and keeps the slowdown up to date for them.
+    /// Accepts connections until the endpoint is closed, and keeps the slowdown up to date for
+    /// them.
     pub(crate) async fn run(self: Arc<Self>, quic: quinn::Endpoint) {
         while let Some(dial) =
             tokio::time::timeout(SLOWDOWN_PERIOD, quic.accept()).await.transpose()
@@ -164,13 +168,15 @@ impl Server {
             let present = self.handler.slowdown();
             self.slowdown.send_if_modified(|known| std::mem::replace(known, present) != present);
             let Ok(incoming) = dial else { continue };
-            // When thousands dial at once, Raft's messages on this thread get their turn between two handshakes.
+            // When thousands dial at once, Raft's messages on this thread get their turn between
+            // two handshakes.
             tokio::task::yield_now().await;
             let ip = canonical(incoming.remote_address()).ip();
             let handshakes = self.handshakes.count();
             let connections = self.connections.load(Ordering::Relaxed);
             if !self.handshakes.has_room_for(ip, HANDSHAKES_MAX) || connections >= CONNECTIONS_MAX {
-                // The packet is dropped without an answer. The caller retransmits it, which serves as its retry.
+                // The packet is dropped without an answer. The caller retransmits it, which serves
+                // as its retry.
                 incoming.ignore();
             } else if handshakes >= HANDSHAKES_WITHOUT_RETRY_MAX && incoming.may_retry() {
                 if let Err(err) = incoming.retry() {
@@ -186,7 +192,8 @@ impl Server {
     async fn connection(self: Arc<Self>, incoming: Incoming) {
         let _counted = Counted::new(&self.connections);
         let addr = canonical(incoming.remote_address());
-        // Subscribe before the handshake, so that no change of identity during the handshake is missed.
+        // Subscribe before the handshake, so that no change of identity during the handshake is
+        // missed.
         let own = self.identity.subscribe();
         let trusted = own.borrow().clone();
         let slowdown = self.slowdown.subscribe();
@@ -218,7 +225,8 @@ impl Server {
         }
     }
 
-    /// Serves a connection within the limits of its peer's rights, until it ends or the peer loses any of them.
+    /// Serves a connection within the limits of its peer's rights, until it ends or the peer loses
+    /// any of them.
     async fn serve(self: &Arc<Self>, connection: &Connection, caller: &Caller) {
         let mut is_greeted = false;
         loop {
@@ -358,7 +366,8 @@ impl Server {
         match caller.identity() {
             Some(identity) => {
                 if let Some(total) = self.refusals.count() {
-                    // Not a warning: the leader calls each new manager a moment before that one is ready.
+                    // Not a warning: the leader calls each new manager a moment before that one is
+                    // ready.
                     info!(%addr, node_id = %identity.node_id, reason = %refused, total, "call refused");
                 }
                 refuse(&mut send, &mut recv, refused);
@@ -369,8 +378,9 @@ impl Server {
     }
 }
 
-/// Notifies the peer that its certificate was accepted. A QUIC client considers its side of the handshake complete
-/// before the server has seen the certificate, so without this its first call would find out.
+/// Notifies the peer that its certificate was accepted. A QUIC client considers its side of the
+/// handshake complete before the server has seen the certificate, so without this its first call
+/// would find out.
 async fn greet(connection: &Connection) -> std::io::Result<()> {
     let mut greeting = connection.open_uni().await?;
     greeting.write_all(GREETING).await?;
@@ -379,7 +389,8 @@ async fn greet(connection: &Connection) -> std::io::Result<()> {
 
 fn refuse(send: &mut SendStream, recv: &mut RecvStream, refused: Refused) {
     let code = VarInt::from_u32(refused.code());
-    // Both fail only when the peer has closed that direction already, and then it does not wait for the answer.
+    // Both fail only when the peer has closed that direction already, and then it does not wait for
+    // the answer.
     if send.reset(code).is_err() || recv.stop(code).is_err() {
         debug!("peer abandoned a refused call");
     }
@@ -394,15 +405,17 @@ fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 
-/// Returns a while after the slowdown has changed. QUIC fixes the timeouts of a connection in its handshake.
+/// Returns a while after the slowdown has changed. QUIC fixes the timeouts of a connection in its
+/// handshake.
 async fn outlives_its_timeouts(mut slowdown: watch::Receiver<u32>) {
     if slowdown.changed().await.is_ok() {
         tokio::time::sleep(RENEWAL_SPREAD.mul_f64(rand::random())).await;
     }
 }
 
-/// Ends when the root of the peer's certificate is retired. A certificate is otherwise checked only in the handshake,
-/// so the holder of a stolen key could keep a connection open through a rotation. Honest peers dial again.
+/// Ends when the root of the peer's certificate is retired. A certificate is otherwise checked only
+/// in the handshake, so the holder of a stolen key could keep a connection open through a rotation.
+/// Honest peers dial again.
 async fn loses_its_root(
     connection: &Connection,
     mut own: watch::Receiver<Option<Identity>>,

@@ -1,7 +1,7 @@
 //! One call as a stream of frames over any pair of byte streams.
 //!
-//! A frame is `length (u32, little endian) | value in the codec's envelope`. The same code runs over QUIC in
-//! production and over simulated TCP in the simulation.
+//! A frame is `length (u32, little endian) | value in the codec's envelope`. The same code runs
+//! over QUIC in production and over simulated TCP in the simulation.
 
 use crate::limits::{CallLimits, FRAME_BYTES_MAX, LimitError};
 use bytes::{Buf, BytesMut};
@@ -33,7 +33,8 @@ pub type ReadHalf = Box<dyn AsyncRead + Send + Sync + Unpin>;
 /// The half of a byte stream that is written.
 pub type WriteHalf = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 
-/// Why the peer refuses a call, sent as the code of a stream reset: there is nothing else in it to read.
+/// Why the peer refuses a call, sent as the code of a stream reset: there is nothing else in it to
+/// read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum Refused {
     /// The caller's rights do not allow it.
@@ -164,7 +165,8 @@ impl RpcStream {
     /// The called side of a new stream: reads the header.
     ///
     /// # Errors
-    /// [`StreamError::Refused`] for a header that this side does not know, or the loss of the stream.
+    /// [`StreamError::Refused`] for a header that this side does not know, or the loss of the
+    /// stream.
     pub async fn accept(
         mut read: ReadHalf,
         write: WriteHalf,
@@ -189,8 +191,8 @@ impl RpcStream {
         self.sender.send(value).await
     }
 
-    /// Receives one frame; `None` at the end of the stream. Cancel-safe. Sends the header first if no frame has been
-    /// sent yet.
+    /// Receives one frame; `None` at the end of the stream. Cancel-safe. Sends the header first if
+    /// no frame has been sent yet.
     ///
     /// # Errors
     /// Every [`StreamError`] but `Encode`.
@@ -226,7 +228,8 @@ impl RpcStream {
         (self.sender, self.receiver)
     }
 
-    /// The byte streams below, for bodies that are not frames. Bytes that were read ahead come first.
+    /// The byte streams below, for bodies that are not frames. Bytes that were read ahead come
+    /// first.
     ///
     /// # Errors
     /// [`StreamError::Lost`].
@@ -344,8 +347,8 @@ impl RpcReceiver {
         value.map(Some)
     }
 
-    /// How many bytes have been read, including those of a frame that is not complete yet. A slow link differs from a
-    /// silent peer in that this number grows.
+    /// How many bytes have been read, including those of a frame that is not complete yet. A slow
+    /// link differs from a silent peer in that this number grows.
     pub fn bytes_received(&self) -> u64 {
         self.bytes_received
     }

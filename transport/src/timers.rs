@@ -1,7 +1,9 @@
-//! quinn's runtime for tokio, except that a timer which was postponed no longer wakes its thread at the old time.
+//! quinn's runtime for tokio, except that a timer which was postponed no longer wakes its thread at
+//! the old time.
 //!
-//! A connection postpones its timer for each packet that is acknowledged. tokio leaves a postponed timer where it is,
-//! and moves it only when the old time has come. On a quiet connection, that costs more wake-ups than the packets do.
+//! A connection postpones its timer for each packet that is acknowledged. tokio leaves a postponed
+//! timer where it is, and moves it only when the old time has come. On a quiet connection, that
+//! costs more wake-ups than the packets do.
 
 use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime};
 use std::io;

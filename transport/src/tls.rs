@@ -1,9 +1,11 @@
 //! TLS settings: 1.3 only, ring, no resumption.
 //!
-//! A resumed session would skip the check of the peer's certificate, so tickets are neither given nor taken.
+//! A resumed session would skip the check of the peer's certificate, so tickets are neither given
+//! nor taken.
 //!
-//! A node's certificate that is not valid yet is accepted. The cluster never dates one ahead on purpose, so it only shows
-//! that a clock is wrong. Refusing it would cut nodes off, and their tasks would be stopped.
+//! A node's certificate that is not valid yet is accepted. The cluster never dates one ahead on
+//! purpose, so it only shows that a clock is wrong. Refusing it would cut nodes off, and their
+//! tasks would be stopped.
 
 use crate::identity::Identity;
 use crate::x509::sha256;
@@ -19,8 +21,9 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
 
-/// Names the transport in the handshake. It changes with [the baseline](shoal_model::level::BASELINE), so that a node
-/// never reads the messages of one that is older than that.
+/// Names the transport in the handshake. It changes with
+/// [the baseline](shoal_model::level::BASELINE), so that a node never reads the messages of one
+/// that is older than that.
 const ALPN: &[u8] = b"shoal/8";
 
 /// The name that is sent in the handshake but never checked: a node is named by its certificate.
@@ -44,12 +47,14 @@ pub(crate) fn is_other_protocol(err: &quinn::ConnectionError) -> bool {
 )]
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    // With P-384 on offer, rustls would insist on it, and a handshake would cost more than ten times as much.
+    // With P-384 on offer, rustls would insist on it, and a handshake would cost more than ten
+    // times as much.
     provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     Arc::new(provider)
 }
 
-/// For a node that serves peers. Certificates are requested; peers with and without one are distinguished later.
+/// For a node that serves peers. Certificates are requested; peers with and without one are
+/// distinguished later.
 pub(crate) fn server(identity: &Identity) -> Result<ServerConfig, Error> {
     let provider = provider();
     let roots = Arc::new(roots(identity.roots())?);
@@ -142,7 +147,8 @@ pub(crate) fn check_chain(
     })
 }
 
-/// Runs `verify` for the time `now`. If the certificate is not valid yet, it runs again for the start of its life.
+/// Runs `verify` for the time `now`. If the certificate is not valid yet, it runs again for the
+/// start of its life.
 fn now_or_once_valid<T>(
     now: UnixTime,
     verify: impl Fn(UnixTime) -> Result<T, Error>,
@@ -215,8 +221,8 @@ enum Trust {
     Digest([u8; 32]),
 }
 
-/// Checks a serving node's certificate up to the cluster's root, as `rustls` does, but for the host name: identity
-/// is never the address.
+/// Checks a serving node's certificate up to the cluster's root, as `rustls` does, but for the host
+/// name: identity is never the address.
 #[derive(Debug)]
 struct NodeVerifier {
     trust: Trust,

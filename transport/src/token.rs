@@ -1,7 +1,8 @@
 //! Join tokens: the digest of the root certificate, and a secret that managers compare.
 //!
-//! The text is `SHTKN-1-<digest, 50 digits of base 36>-<secret, 25 digits of base 36>`. The digest lets the joining
-//! node verify the cluster before it sends the secret; the secret says which role it gets.
+//! The text is `SHTKN-1-<digest, 50 digits of base 36>-<secret, 25 digits of base 36>`. The digest
+//! lets the joining node verify the cluster before it sends the secret; the secret says which role
+//! it gets.
 
 use shoal_model::cluster::Redacted;
 use shoal_model::id::ID_TEXT_LEN;
@@ -15,7 +16,8 @@ pub const TOKEN_PREFIX: &str = "SHTKN-1-";
 /// Digits of base 36 that hold 256 bits.
 const DIGEST_TEXT_LEN: usize = 50;
 
-/// Why a text is not a join token, in words for the user. The text itself is not repeated: it holds a secret.
+/// Why a text is not a join token, in words for the user. The text itself is not repeated: it holds
+/// a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseTokenError {
     /// The text is not a join token.

@@ -1,10 +1,11 @@
-//! Carries a connection between a client and a task's node. The manager in between only passes the bytes on.
+//! Carries a connection between a client and a task's node. The manager in between only passes the
+//! bytes on.
 //!
-//! Both ends speak alike. A frame begins with a number of four bytes, big endian: `END`, `TAKEN`, or the length of
-//! the data that follows. A direction ends only with `END`, so a broken way never looks like the end of the data. A
-//! sender waits when `WINDOW_FRAMES` are not yet `TAKEN`, so a slow reader holds up nothing but its own tunnel.
-//! `END` is `TAKEN` too, and only then has a direction arrived whole.
-//! This format is frozen, like all others between nodes.
+//! Both ends speak alike. A frame begins with a number of four bytes, big endian: `END`, `TAKEN`,
+//! or the length of the data that follows. A direction ends only with `END`, so a broken way never
+//! looks like the end of the data. A sender waits when `WINDOW_FRAMES` are not yet `TAKEN`, so a
+//! slow reader holds up nothing but its own tunnel. `END` is `TAKEN` too, and only then has a
+//! direction arrived whole. This format is frozen, like all others between nodes.
 
 use futures_util::future::BoxFuture;
 use std::io;
@@ -34,16 +35,16 @@ type Plain<'a> = &'a mut dyn Connection;
 /// Joins `plain` to the other end of `carrier`, until both directions have arrived whole.
 ///
 /// # Errors
-/// The carrier or `plain` failed. The caller must notify its peer, because the received data may be incomplete.
-/// `BrokenPipe` means that not all of the data was taken.
+/// The carrier or `plain` failed. The caller must notify its peer, because the received data may be
+/// incomplete. `BrokenPipe` means that not all of the data was taken.
 pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>> {
     Box::pin(async move {
         let (source, sink) = tokio::io::split(plain);
         let (from_peer, to_peer) = tokio::io::split(carrier);
         let to_peer = Mutex::new(to_peer);
         let window = Semaphore::new(WINDOW_FRAMES);
-        // Reserve one more slot than the window, for the frame that ends the stream, so that a full window can't block the
-        // close.
+        // Reserve one more slot than the window, for the frame that ends the stream, so that a full
+        // window can't block the close.
         let (queue, queued) = mpsc::channel(WINDOW_FRAMES + 1);
         let mut receiving = pin!(receive(from_peer, queue, &window));
         let mut delivering = pin!(deliver(queued, sink, &to_peer));
@@ -62,7 +63,8 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
                 _ = window.acquire_many(WINDOW_FRAMES as u32), if sent.is_some() && !is_taken => is_taken = true,
                 is_whole = &mut receiving => {
                     let mut linger_timer = pin!(tokio::time::sleep(LINGER_MAX));
-                    // `sending` is still polled, because it may hold the lock on `to_peer` that `delivering` needs.
+                    // `sending` is still polled, because it may hold the lock on `to_peer` that
+                    // `delivering` needs.
                     while delivered.is_none() {
                         tokio::select! {
                             outcome = &mut delivering => delivered = Some(outcome),
@@ -76,8 +78,9 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
                 }
             }
         }
-        // The carrier is read to its end, because closing it with unread bytes could reset it and lose the last bytes that
-        // we sent. `delivering` is still polled, because it may hold the lock on `to_peer`.
+        // The carrier is read to its end, because closing it with unread bytes could reset it and
+        // lose the last bytes that we sent. `delivering` is still polled, because it may hold the
+        // lock on `to_peer`.
         let closing = async {
             drop(to_peer.lock().await.shutdown().await);
             receiving.await
@@ -111,7 +114,8 @@ async fn receive(
         if from_peer.read_exact(&mut data).await.is_err() {
             break;
         }
-        // A closed queue is no error. It means that `plain` takes no more data, but it may still send some.
+        // A closed queue is no error. It means that `plain` takes no more data, but it may still
+        // send some.
         if let Err(mpsc::error::TrySendError::Full(_)) = queue.try_send(data) {
             break;
         }

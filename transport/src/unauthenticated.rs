@@ -1,7 +1,9 @@
-//! Shares a bounded number of places among peers that are not known yet, at the control port and at the access port.
+//! Shares a bounded number of places among peers that are not known yet, at the control port and at
+//! the access port.
 //!
-//! An address may use any free place, since many machines can sit behind one. Once places run out, the address that
-//! holds the most gives one up. All addresses of an IPv6 /64 count as one, because one machine can use them all.
+//! An address may use any free place, since many machines can sit behind one. Once places run out,
+//! the address that holds the most gives one up. All addresses of an IPv6 /64 count as one, because
+//! one machine can use them all.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
@@ -11,8 +13,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A peer that has made a call is protected for this long, and then counts as silent again. A join takes only
-/// milliseconds.
+/// A peer that has made a call is protected for this long, and then counts as silent again. A join
+/// takes only milliseconds.
 const CALL_GRACE: Duration = Duration::from_secs(2);
 
 /// The peers that hold places.
@@ -55,14 +57,16 @@ impl Unauthenticated {
         self.lock().peers.len()
     }
 
-    /// Whether `ip` may have one more of `places`. The second half is kept for addresses that hold few.
+    /// Whether `ip` may have one more of `places`. The second half is kept for addresses that hold
+    /// few.
     pub(crate) fn has_room_for(&self, ip: IpAddr, places: usize) -> bool {
         let (ip, peers) = (origin(ip), &self.lock().peers);
         let held = || peers.values().filter(|peer| peer.ip == ip).count();
         peers.len() < places / 2 || (peers.len() < places && held() < places / 64)
     }
 
-    /// With more peers than `places`, evicts the oldest silent peer of the busiest address, and returns that address.
+    /// With more peers than `places`, evicts the oldest silent peer of the busiest address, and
+    /// returns that address.
     pub fn evict_beyond(&self, places: usize) -> Option<IpAddr> {
         let peers = &mut self.lock().peers;
         if peers.len() <= places {

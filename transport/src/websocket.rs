@@ -1,4 +1,5 @@
-//! The server's side of RFC 6455, as far as an attached client needs it: all data is one stream of bytes.
+//! The server's side of RFC 6455, as far as an attached client needs it: all data is one stream of
+//! bytes.
 //!
 //! No I/O. The whole state can be packed, so a connection carries on in `shoal streams`.
 
@@ -30,7 +31,8 @@ pub enum CloseReason {
     TooBig = 1009,
 }
 
-/// The value of `Sec-WebSocket-Accept` for a request; `None` if the request is not a handshake of version 13.
+/// The value of `Sec-WebSocket-Accept` for a request; `None` if the request is not a handshake of
+/// version 13.
 pub fn accept(headers: &HeaderMap) -> Option<String> {
     let says = |name, text: &[u8]| {
         headers.get(name).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(text))

@@ -11,13 +11,14 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Holder {
     Key(KeyDigest),
-    /// For a port that does not know the workers' keys. A former manager can make any number of them.
+    /// For a port that does not know the workers' keys. A former manager can make any number of
+    /// them.
     Address(IpAddr),
 }
 
 impl Holder {
-    /// A node has one connection to a port, and a few more while older ones finish their calls. Several nodes may be
-    /// behind one address.
+    /// A node has one connection to a port, and a few more while older ones finish their calls.
+    /// Several nodes may be behind one address.
     const fn connections_max(self) -> usize {
         match self {
             Self::Key(_) => 8,

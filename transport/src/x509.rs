@@ -1,6 +1,8 @@
-//! X.509 with the one algorithm of nodes' keys, ECDSA P-256 with SHA-256: ring signs, x509-cert encodes.
+//! X.509 with the one algorithm of nodes' keys, ECDSA P-256 with SHA-256: ring signs, x509-cert
+//! encodes.
 //!
-//! This module never decides whether a peer is trusted: rustls verifies the chain at each handshake.
+//! This module never decides whether a peer is trusted: rustls verifies the chain at each
+//! handshake.
 
 use der::asn1::{BitString, SetOfVec};
 use der::oid::ObjectIdentifier;
@@ -96,7 +98,8 @@ fn key_algorithm() -> AlgorithmIdentifierOwned {
     AlgorithmIdentifierOwned { oid: ID_EC_PUBLIC_KEY, parameters: Some(Any::from(SECP_256_R_1)) }
 }
 
-/// SHA-256 of a DER encoding: names a root certificate in join tokens and a public key in node objects.
+/// SHA-256 of a DER encoding: names a root certificate in join tokens and a public key in node
+/// objects.
 pub fn sha256(der: &[u8]) -> [u8; 32] {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, der).as_ref());

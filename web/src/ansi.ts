@@ -1,14 +1,16 @@
 // Turns the escape sequences with which programs colour their output into pieces of plain text.
 //
-// Every colour becomes the nearest of seven, whose shades the style sheet chooses for each theme. So
-// no program can write text that is invisible, or that can't be read on its background.
+// Every colour becomes the nearest of seven, whose shades the style sheet chooses for each theme.
+// So no program can write text that is invisible, or that can't be read on its background.
 
 import { printable } from "./format";
 
 /** A line with more changes of style than this keeps its last style to its end. */
 const PIECES_MAX = 100;
 
-/** Control sequences, strings such as a window's title, and the short escapes. Each may be cut off. */
+/**
+ * Control sequences, strings such as a window's title, and the short escapes. Each may be cut off.
+ */
 const ESCAPE = /\x1b(?:\[[0-?]*[ -/]*[@-~]?|[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~]?)/g;
 /** "Select graphic rendition", the only sequence that has an effect here. */
 const SGR = /^\x1b\[([\d;:]*)m$/;

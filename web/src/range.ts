@@ -23,8 +23,8 @@ export const isWithin = ({ since, until }: Range, time: string) =>
   (!since || Date.parse(time) >= timeMs(since)) && (!until || Date.parse(time) <= timeMs(until));
 
 /**
- * The time in which a run has written its lines. Runs take turns, so a job's log in that time is the
- * run's log, also when its tasks are gone. `runs` are oldest first.
+ * The time in which a run has written its lines. Runs take turns, so a job's log in that time is
+ * the run's log, also when its tasks are gone. `runs` are oldest first.
  */
 export function rangeOfRun(runs: V1["Run"][], { Run, StartedAt, EndedAt }: V1["Run"]): Range {
   const before = runs.findLast((it) => it.Run < Run && it.EndedAt)?.EndedAt;

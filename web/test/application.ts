@@ -12,7 +12,9 @@ export function deploy(stack: string, text: string, ...flags: string[]) {
   return shoal("manager1", "stack", "deploy", "--resolve-image=never", "-c", file, ...flags, stack);
 }
 
-/** Sends `count` requests to the proxy of manager1, one after another, and returns their statuses. */
+/**
+ * Sends `count` requests to the proxy of manager1, one after another, and returns their statuses.
+ */
 export async function visit(host: string, path = "/", count = 1) {
   const curl = ["curl", "-sk", "--noproxy", "*", "-m", "10", "-w", "%{stderr}%{http_code}\n"];
   const target = ["--resolve", `${host}:443:127.0.0.1`, `https://${host}${path}?n=[1-${count}]`];

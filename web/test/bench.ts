@@ -1,5 +1,5 @@
-// `npm run bench -- SHOAL`, as root: the page with 1,000 services and 10,000 tasks, and with a log of
-// 5,000 lines a second. The tasks wait for a node, because one machine can't run so many.
+// `npm run bench -- SHOAL`, as root: the page with 1,000 services and 10,000 tasks, and with a log
+// of 5,000 lines a second. The tasks wait for a node, because one machine can't run so many.
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";

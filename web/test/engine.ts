@@ -1,4 +1,5 @@
-// A single engine: its pages, a reader, a used link, and a cluster that begins while the page is open.
+// A single engine: its pages, a reader, a used link, and a cluster that begins while the page is
+// open.
 
 import assert from "node:assert/strict";
 import { Dashboard, eventually, HOSTILE, newPage, see, shoal, test } from "./harness";

@@ -21,7 +21,10 @@ const NARROW = { width: 390, height: 800 };
 const SCREENSHOTS = process.env.SHOAL_SCREENSHOTS;
 /** Serves the page from web/dist, to try a change without building `shoal` again. */
 const FRESH_PAGE = process.env.SHOAL_FRESH_PAGE;
-/** The digest of the one key that the browser trusts at the access port, whose name leads to loopback. */
+/**
+ * The digest of the one key that the browser trusts at the access port, whose name leads to
+ * loopback.
+ */
 const PORT_KEY = process.env.PORT_KEY;
 
 export const HOSTILE = process.env.HOSTILE ?? "";

@@ -13,7 +13,9 @@ import { Dashboard, eventually, see, shoal, test } from "./harness";
 
 const HOST = "manager1";
 const DOMAIN = "shop.localhost";
-/** How long visitors come before the picture is taken, so that the charts have something to show. */
+/**
+ * How long visitors come before the picture is taken, so that the charts have something to show.
+ */
 const VISIT_SECONDS = Number(process.env.VISIT_SECONDS ?? 180);
 
 const repository = fileURLToPath(new URL("../..", import.meta.url));

@@ -52,7 +52,10 @@ async function viewer(ui: Dashboard) {
   await loginScreen(ui);
 }
 
-/** Opens every section, and every tab of the `objects`. Returns the changes and the commands that they offer. */
+/**
+ * Opens every section, and every tab of the `objects`. Returns the changes and the commands that
+ * they offer.
+ */
 async function tour(ui: Dashboard, objects: Record<string, string>, hidden?: RegExp) {
   const { page } = ui;
   const offers = new Set<string>();

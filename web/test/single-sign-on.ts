@@ -1,4 +1,5 @@
-// A person at a provider of OpenID Connect, in Chromium. tests/it/security/team/single_sign_on.sh runs it.
+// A person at a provider of OpenID Connect, in Chromium. tests/it/security/team/single_sign_on.sh
+// runs it.
 //
 //   confirm URL ACCOUNT         confirms a device's code
 //   dashboard ORIGIN ACCOUNT    logs in to the dashboard, and prints what it then says about the user

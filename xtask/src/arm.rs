@@ -1,5 +1,5 @@
-//! The cases of `cargo xtask guest` that run the product on Debian's kernels for ARM. Their scripts are in
-//! `tests/guest/arm`.
+//! The cases of `cargo xtask guest` that run the product on Debian's kernels for ARM. Their scripts
+//! are in `tests/guest/arm`.
 
 use crate::commands::{quick_build, root, run, sealed, target_dir};
 use crate::machine::{install, require_root};

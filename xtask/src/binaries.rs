@@ -1,4 +1,5 @@
-//! Builds the optimised `shoal` for each platform: the whole program for Linux, and the client alone for macOS.
+//! Builds the optimised `shoal` for each platform: the whole program for Linux, and the client
+//! alone for macOS.
 
 use crate::commands::{root, run, target_dir};
 use crate::toolchain::{Target, Toolchain};
@@ -43,7 +44,8 @@ fn platform(target: Target) -> String {
     format!("{system}-{}", architecture(target))
 }
 
-/// The name of a binary beside the client, and of its archive without `.tar.gz`. The client and `install.sh` rely on it.
+/// The name of a binary beside the client, and of its archive without `.tar.gz`. The client and
+/// `install.sh` rely on it.
 pub(crate) fn file_name(version: &str, target: Target) -> String {
     format!("shoal-{version}-{}", platform(target))
 }
@@ -105,8 +107,8 @@ pub(crate) fn needs_container(target: Target) -> bool {
     cfg!(target_os = "macos") && !target.is_mac()
 }
 
-/// The container has the Mac's own processor, and compiles for the other one without emulation. Two volumes keep the
-/// crates and the compiler's results for the next time.
+/// The container has the Mac's own processor, and compiles for the other one without emulation. Two
+/// volumes keep the crates and the compiler's results for the next time.
 fn build_in_container(target: Target, profile: Profile, dir: &Path, name: &str) -> Result<()> {
     let script = format!(
         "rustup toolchain install; rustup target add {}; cargo xtask build {} {}; cp /build/binaries/{name} /out/",

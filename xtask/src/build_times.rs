@@ -1,4 +1,5 @@
-//! `cargo xtask bench build [COMMIT…]`: how long the first build and a rebuild take, each commit in a fresh clone.
+//! `cargo xtask bench build [COMMIT…]`: how long the first build and a rebuild take, each commit in
+//! a fresh clone.
 
 use crate::commands::{cargo, run};
 use crate::upgrade::in_clone;

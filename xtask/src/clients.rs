@@ -15,7 +15,8 @@ const PROGRAMS: [(&str, &str, &str); 5] = [
     ("SHOAL_BUILDKITD", "github.com/moby/buildkit@v0.32.2", "./cmd/buildkitd"),
     ("SHOAL_BUILDCTL", "github.com/moby/buildkit@v0.32.2", "./cmd/buildctl"),
 ];
-/// The first of [`PROGRAMS`], as conda-forge has them: package, version and program. CI needs only these.
+/// The first of [`PROGRAMS`], as conda-forge has them: package, version and program. CI needs only
+/// these.
 const EVERYDAY: [(&str, &str, &str); 3] = [
     ("docker-cli", "29.5.2", "docker"),
     ("docker-buildx", "0.34.1", "docker-buildx"),
@@ -33,7 +34,8 @@ pub(crate) fn install_everyday() -> Result<Variables> {
     install(&PROGRAMS[..EVERYDAY.len()], &EVERYDAY, &[PYTHON_SDK])
 }
 
-/// Also installs BuildKit and the other libraries. All programs are compiled, because Compose refuses conda-forge's buildx.
+/// Also installs BuildKit and the other libraries. All programs are compiled, because Compose
+/// refuses conda-forge's buildx.
 pub(crate) fn install_all() -> Result<Variables> {
     let variables = install(&PROGRAMS, &[], &PYTHON_PACKAGES)?;
     run(Command::new("npm")
@@ -46,7 +48,8 @@ fn dir() -> PathBuf {
     root().join("target/clients")
 }
 
-/// Installs the programs that the environment does not name, from their `conda` packages if possible, and packages for Python.
+/// Installs the programs that the environment does not name, from their `conda` packages if
+/// possible, and packages for Python.
 fn install(
     programs: &[(&'static str, &str, &str)],
     conda: &[(&str, &str, &str)],
@@ -76,8 +79,8 @@ fn install(
     Ok(variables)
 }
 
-/// Builds a copy of the module. `go install` takes not all of them: Compose excludes versions, and the client calls
-/// its `go.mod` `vendor.mod`.
+/// Builds a copy of the module. `go install` takes not all of them: Compose excludes versions, and
+/// the client calls its `go.mod` `vendor.mod`.
 fn build(dir: &Path, module: &str, package: &str) -> Result<PathBuf> {
     let copy = dir.join(module.replace(['/', '@'], "-"));
     let output = Command::new("go").args(["mod", "download", "-json", module]).output()?;

@@ -56,8 +56,8 @@ pub(crate) fn sealed(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Removes the variables with which `cargo run` describes this program. ring's build script watches them, so ring and all
-/// above it would be compiled again.
+/// Removes the variables with which `cargo run` describes this program. ring's build script watches
+/// them, so ring and all above it would be compiled again.
 pub(crate) fn without_package(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         let starts = |prefix| name.to_string_lossy().starts_with(prefix);

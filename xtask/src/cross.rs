@@ -4,7 +4,8 @@ use crate::commands::run;
 use crate::toolchain::{Target, Toolchain};
 use anyhow::{Context as _, Result};
 
-/// Lints and links the client for macOS, and all of Shoal for Linux. Without `triples`, for every foreign target.
+/// Lints and links the client for macOS, and all of Shoal for Linux. Without `triples`, for every
+/// foreign target.
 pub(crate) fn cross(triples: &[&str]) -> Result<()> {
     for target in chosen(triples)? {
         let (package, name) = if target.is_mac() {

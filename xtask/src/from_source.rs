@@ -1,4 +1,5 @@
-//! The two commands of a newcomer: `install` puts an optimised `shoal` on the `PATH`, and `demo` shows a quick build.
+//! The two commands of a newcomer: `install` puts an optimised `shoal` on the `PATH`, and `demo`
+//! shows a quick build.
 
 use crate::binaries::{self, Profile, file_name, native_target, needs_container, target_named};
 use crate::commands::{quick_build, root};
@@ -24,7 +25,8 @@ pub(crate) fn install(dir: Option<&str>, architectures: &[&str]) -> Result<()> {
     let dir = dir.map_or_else(usual_dir, |dir| Ok(std::path::absolute(dir)?))?;
     fs::create_dir_all(&dir).with_context(|| format!("failed to make `{}`", dir.display()))?;
     let has_page = web::build_if_possible();
-    // Everything is built before anything is replaced, so that a failure leaves programs that belong together.
+    // Everything is built before anything is replaced, so that a failure leaves programs that
+    // belong together.
     let client = binaries::build(native, Profile::Release)?;
     let built =
         servers.iter().map(|server| Ok((*server, binaries::build(*server, Profile::Release)?)));
@@ -36,7 +38,8 @@ pub(crate) fn install(dir: Option<&str>, architectures: &[&str]) -> Result<()> {
         if let Some((_, binary)) = built.iter().find(|(target, _)| *target == server) {
             put(binary, &place, 0o644)?;
         } else if place.exists() {
-            // The version does not change with each commit, so the client would take it for its own.
+            // The version does not change with each commit, so the client would take it for its
+            // own.
             fs::remove_file(&place)?;
             println!("removed `{}`, which is of an earlier build", place.display());
         }
@@ -76,7 +79,8 @@ fn servers(native: Target, architectures: &[&str]) -> Result<Vec<Target>> {
     Ok(servers)
 }
 
-/// A folder of the user's, so that neither root is needed nor the binary of this machine's daemon is replaced.
+/// A folder of the user's, so that neither root is needed nor the binary of this machine's daemon
+/// is replaced.
 fn usual_dir() -> Result<PathBuf> {
     let home = std::env::home_dir().context("you have no home folder: give `--dir DIR`")?;
     let cargo_home = std::env::var_os("CARGO_HOME").map_or(home.join(".cargo"), PathBuf::from);
@@ -90,7 +94,8 @@ fn path() -> Vec<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect()
 }
 
-/// Renames a copy. Linux refuses to overwrite a program that runs, and macOS kills one that was overwritten.
+/// Renames a copy. Linux refuses to overwrite a program that runs, and macOS kills one that was
+/// overwritten.
 fn put(binary: &Path, place: &Path, mode: u32) -> Result<()> {
     let staged = place.with_file_name(".shoal.new");
     fs::copy(binary, &staged)

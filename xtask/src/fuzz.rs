@@ -9,7 +9,8 @@ use std::process::Command;
 /// libFuzzer is written in C++, and bubblewrap confines it.
 const PACKAGES: [(&str, &str); 2] = [("g++", "g++"), ("bubblewrap", "bwrap")];
 
-/// The instrumentation that libFuzzer follows. It replaces the flags of `.cargo/config.toml`, which link statically.
+/// The instrumentation that libFuzzer follows. It replaces the flags of `.cargo/config.toml`, which
+/// link statically.
 const RUSTFLAGS: &str = "-Cpasses=sancov-module \
     -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
@@ -86,7 +87,8 @@ impl Fuzzer {
         Ok(if chosen.is_empty() { &all } else { chosen }.iter().map(|it| it.to_string()).collect())
     }
 
-    /// The fuzzer can write only to its target's folder and to memory, so an archive that does escape harms nothing.
+    /// The fuzzer can write only to its target's folder and to memory, so an archive that does
+    /// escape harms nothing.
     fn command(&self, target: &str) -> Result<Command> {
         let dir = self.dir.join(target);
         std::fs::create_dir_all(dir.join("corpus"))?;

@@ -1,4 +1,5 @@
-//! Fills in `install.sh` and Homebrew's formula, which name a release's address and the checksums of its archives.
+//! Fills in `install.sh` and Homebrew's formula, which name a release's address and the checksums
+//! of its archives.
 
 use crate::commands::root;
 use crate::toolchain::Target;
@@ -7,7 +8,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Where a release will be published, and who signs it. The client reads the same two variables when it is compiled.
+/// Where a release will be published, and who signs it. The client reads the same two variables
+/// when it is compiled.
 pub(crate) struct Origin {
     key: String,
     /// The folder of the release's files.

@@ -113,7 +113,8 @@ usage: cargo xtask COMMAND
                    only a case on an emulated ARM machine; BINARY is a ready `shoal` for ARM
 ";
 
-/// Debian packages that tests use as witnesses and peers, each with a program that tells whether it is there.
+/// Debian packages that tests use as witnesses and peers, each with a program that tells whether it
+/// is there.
 const PACKAGES: &[(&str, &str)] = &[
     ("docker-registry", "docker-registry"),
     ("bind9-dnsutils", "dig"),
@@ -303,8 +304,8 @@ fn test(tests: &Tests) -> Result<()> {
     run(command.envs(download_debian(&suite, tests)?))
 }
 
-/// Fetches the programs from outside of Debian that the tests of CI need, and returns the environment in which the
-/// tests find them and `further` ones.
+/// Fetches the programs from outside of Debian that the tests of CI need, and returns the
+/// environment in which the tests find them and `further` ones.
 fn witnesses_for_ci(mut further: Vec<PathBuf>) -> Result<Variables> {
     further.extend(proxy::rivals()?);
     further.push(tools::pebble("pebble")?);
@@ -459,7 +460,8 @@ fn check_with_compiler() -> Result<()> {
     let lints = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
     run(&mut cargo(&lints))?;
     let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
-    // rustdoc needs every crate checked. With the variables that `cargo clippy` sets, cargo takes what that has just made.
+    // rustdoc needs every crate checked. With the variables that `cargo clippy` sets, cargo takes
+    // what that has just made.
     let sysroot = commands::output(Command::new("rustc").args(["--print", "sysroot"]))?;
     doc.env("RUSTC_WORKSPACE_WRAPPER", Path::new(sysroot.trim()).join("bin/clippy-driver"));
     doc.env("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
@@ -477,7 +479,8 @@ fn check_without_compiler() -> Result<()> {
     run(machete.env_remove("CARGO").current_dir(root()))
 }
 
-/// Checks every shell script with shellcheck: conda-forge's if it can be had, and otherwise Debian's.
+/// Checks every shell script with shellcheck: conda-forge's if it can be had, and otherwise
+/// Debian's.
 fn shell_scripts() -> Result<()> {
     let program = match tools::from_conda_forge("shellcheck", "0.11.0", "shellcheck") {
         Some(program) => program,
@@ -490,7 +493,8 @@ fn shell_scripts() -> Result<()> {
     run(find.current_dir(root()))
 }
 
-/// Checks the workflows for GitHub with actionlint, and the examples against the inputs and outputs of our action.
+/// Checks the workflows for GitHub with actionlint, and the examples against the inputs and outputs
+/// of our action.
 fn workflows() -> Result<()> {
     const VERSION: &str = "1.7.12";
     let mut lint = match tools::from_conda_forge("actionlint", VERSION, "actionlint") {

@@ -7,11 +7,12 @@ use std::process::Command;
 
 const VERSION: &str = "27.1.0";
 
-/// The exit codes after which there are results: cargo-mutants has ended, with or without mutants that survived or hung,
-/// or `timeout` has ended it.
+/// The exit codes after which there are results: cargo-mutants has ended, with or without mutants
+/// that survived or hung, or `timeout` has ended it.
 const CODES_WITH_RESULTS: [i32; 4] = [0, 2, 3, 124];
 
-/// Tries mutants in a random order, until all are tried or `minutes` are over. Fails if one survives, or if none was judged.
+/// Tries mutants in a random order, until all are tried or `minutes` are over. Fails if one
+/// survives, or if none was judged.
 pub(crate) fn mutants(minutes: &str, flags: &[&str]) -> Result<()> {
     let Ok(minutes @ 1..) = minutes.parse::<u16>() else {
         bail!("`{minutes}` is not a number of minutes: use `cargo xtask mutants MINUTES [FLAG…]`");

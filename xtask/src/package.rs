@@ -1,6 +1,8 @@
-//! Makes the archives and the Debian packages, with `tar`, `dpkg-deb` and `sha256sum`, and checks them with `lintian`.
+//! Makes the archives and the Debian packages, with `tar`, `dpkg-deb` and `sha256sum`, and checks
+//! them with `lintian`.
 //!
-//! `shoal install --root` writes the package's files, so a package and an installation by hand can't differ.
+//! `shoal install --root` writes the package's files, so a package and an installation by hand
+//! can't differ.
 
 use crate::binaries::{self, architecture, file_name, native_target, target_of};
 use crate::commands::{output, root, run, target_dir};
@@ -22,7 +24,8 @@ pub(crate) struct Release {
     /// A `shoal` that runs on this machine.
     native: PathBuf,
     version: String,
-    /// The time of the last commit, in Unix seconds. All files get it, so that the same input gives the same bytes.
+    /// The time of the last commit, in Unix seconds. All files get it, so that the same input gives
+    /// the same bytes.
     time: String,
 }
 
@@ -171,7 +174,8 @@ impl Release {
     }
 }
 
-/// From Debian's usual variables. The default is an address that is reserved for belonging to nobody.
+/// From Debian's usual variables. The default is an address that is reserved for belonging to
+/// nobody.
 fn maintainer() -> String {
     let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let name = variable("DEBFULLNAME", "The Shoal authors");

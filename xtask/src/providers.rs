@@ -11,7 +11,8 @@ const NPM_PACKAGE: &str = "tests/it/security/team/provider";
 const LOCK_FILE: &str = "package-lock.json";
 const KEYCLOAK_VERSION: &str = "26.4.0";
 
-/// The folder whose `node_modules` has oidc-provider, as the lock file pins it. No script of a package is run.
+/// The folder whose `node_modules` has oidc-provider, as the lock file pins it. No script of a
+/// package is run.
 pub(crate) fn oidc_provider() -> Result<PathBuf> {
     let source = root().join(NPM_PACKAGE);
     let dir = root().canonicalize()?.join("target/oidc-provider");

@@ -21,13 +21,15 @@ const BENCH_PACKAGES: &[(&str, &str)] = &[
 /// From conda-forge: Debian has an old Caddy, and no Traefik.
 const RIVALS: [(&str, &str); 2] = [("caddy", "2.11.2"), ("traefik", "3.7.1")];
 
-/// Installs the judges of the proxy's long tests, and returns the paths of those that Debian does not have.
+/// Installs the judges of the proxy's long tests, and returns the paths of those that Debian does
+/// not have.
 pub(crate) fn judges() -> Result<Vec<PathBuf>> {
     install(JUDGE_PACKAGES)?;
     GO_JUDGES.iter().map(|(name, package)| tools::go_program(name, package)).collect()
 }
 
-/// The paths of Caddy and Traefik. They judge what the proxy passes on, and Traefik also the routes of its labels.
+/// The paths of Caddy and Traefik. They judge what the proxy passes on, and Traefik also the routes
+/// of its labels.
 pub(crate) fn rivals() -> Result<Vec<PathBuf>> {
     RIVALS.into_iter().map(rival).collect()
 }

@@ -1,4 +1,5 @@
-//! Boots a whole Debian under QEMU, in which `tests/guest/reboot.sh` installs the package and reboots the machine.
+//! Boots a whole Debian under QEMU, in which `tests/guest/reboot.sh` installs the package and
+//! reboots the machine.
 
 use crate::commands::{root, run, sealed, target_dir};
 use crate::machine::install;

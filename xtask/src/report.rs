@@ -1,7 +1,8 @@
 //! Runs the benchmarks of docs/reference/measurements.md, and writes that page's table and chart.
 //!
-//! The benchmarks append their results to a file, as lines of `WHAT<tab>WHO<tab>VALUE`. The results that the page
-//! uses are kept in `measurements.tsv`, whose lines with `#` say where they were measured.
+//! The benchmarks append their results to a file, as lines of `WHAT<tab>WHO<tab>VALUE`. The results
+//! that the page uses are kept in `measurements.tsv`, whose lines with `#` say where they were
+//! measured.
 
 use crate::commands::{cargo, example, root, run, sealed};
 use crate::machine::require_root;
@@ -15,7 +16,8 @@ const BEGIN: &str =
     "<!-- `cargo xtask bench report` writes everything from here to the next comment. -->\n";
 const END: &str = "<!-- The end of the generated part. -->\n";
 
-/// The arguments of `cargo xtask bench`, the title, the figure's name in the results, its unit, and the rival's name there.
+/// The arguments of `cargo xtask bench`, the title, the figure's name in the results, its unit, and
+/// the rival's name there.
 type Row = (&'static str, &'static str, &'static str, &'static str, &'static str);
 
 #[rustfmt::skip]
@@ -94,7 +96,8 @@ pub(crate) fn beside_nomad(times: &[&str]) -> Result<()> {
     run(measurer()?.arg("nomad").args(times).env("SHOAL_BENCH_NOMAD", tools::nomad()))
 }
 
-/// Writes the table and the chart from `measurements.tsv`. Rows that are newer than that file are left out.
+/// Writes the table and the chart from `measurements.tsv`. Rows that are newer than that file are
+/// left out.
 pub(crate) fn write() -> Result<()> {
     let results = std::fs::read_to_string(file("tsv"))?;
     let mut table =
@@ -155,7 +158,8 @@ fn shown_ratio(ratio: f64) -> String {
     format!("{ratio:.decimals$}×")
 }
 
-/// Bars on a logarithmic scale that start at the ratio 1, so that a loss looks as large as an equal gain.
+/// Bars on a logarithmic scale that start at the ratio 1, so that a loss looks as large as an equal
+/// gain.
 fn chart(bars: &[(String, f64)]) -> Result<String> {
     let x = |ratio: f64| 470.0 + 150.0 * ratio.clamp(0.07, 70.0).log10();
     let bottom = 44 + 24 * bars.len();
@@ -188,7 +192,8 @@ fn chart(bars: &[(String, f64)]) -> Result<String> {
     Ok(svg + "</svg>\n")
 }
 
-/// The command that runs a benchmark. The product and that program are built in one call, so that they share every crate.
+/// The command that runs a benchmark. The product and that program are built in one call, so that
+/// they share every crate.
 pub(crate) fn measurer() -> Result<Command> {
     require_root()?;
     let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--package"]);

@@ -6,10 +6,11 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-/// Tries every file with services below `dir`, prints why Shoal refuses one that Docker reads, and then the counts.
+/// Tries every file with services below `dir`, prints why Shoal refuses one that Docker reads, and
+/// then the counts.
 ///
-/// `shoal` plans each file on the cluster of `SHOAL_HOST`, which gets the external networks, secrets and configs that
-/// the files name. So it should be a playground.
+/// `shoal` plans each file on the cluster of `SHOAL_HOST`, which gets the external networks,
+/// secrets and configs that the files name. So it should be a playground.
 pub(crate) fn measure(shoal: &str, dir: &str) -> Result<()> {
     let host = std::env::var("SHOAL_HOST").context("set SHOAL_HOST to a playground's socket")?;
     let shoal = Shoal { program: std::fs::canonicalize(shoal)?, host };

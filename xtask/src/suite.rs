@@ -80,8 +80,8 @@ pub(crate) struct Suite {
 }
 
 impl Suite {
-    /// Also builds `shoal` and the other programs that tests start. Always the whole workspace: another selection of
-    /// packages has other features, and would compile the dependencies again.
+    /// Also builds `shoal` and the other programs that tests start. Always the whole workspace:
+    /// another selection of packages has other features, and would compile the dependencies again.
     pub(crate) fn build() -> Result<Self> {
         web::build_if_stale()?;
         let mut build = cargo(&["build", "--workspace", "--bins", "--tests"]);
@@ -108,7 +108,8 @@ impl Suite {
         Ok(command)
     }
 
-    /// The command that runs `tests` one at a time, also the ignored ones, and shows what they print.
+    /// The command that runs `tests` one at a time, also the ignored ones, and shows what they
+    /// print.
     pub(crate) fn command_in_turn(&self, tests: &Tests) -> Result<Command> {
         let mut command = self.nextest("run", tests)?;
         command.args(["--run-ignored", "all", "--no-capture"]);

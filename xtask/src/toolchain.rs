@@ -1,7 +1,8 @@
 //! Compiles for another processor or system than this machine's.
 //!
-//! Rust's own target is used if it is installed (`rustup target add`). Otherwise conda-forge's Rust of the same version
-//! compiles the standard library too. Debian's cross compiler links for Linux. Zig links for macOS, without Apple's SDK.
+//! Rust's own target is used if it is installed (`rustup target add`). Otherwise conda-forge's Rust
+//! of the same version compiles the standard library too. Debian's cross compiler links for Linux.
+//! Zig links for macOS, without Apple's SDK.
 
 use crate::commands::{cargo, output, root, run, target_dir, without_package};
 use crate::machine::{install, is_installed};
@@ -75,7 +76,8 @@ impl Toolchain {
         Ok(Self { target, other_rust, linker: Linker::install(target)? })
     }
 
-    /// Cargo's `subcommand` (`build`, `check` or `clippy`) for the target. The caller adds packages and a profile.
+    /// Cargo's `subcommand` (`build`, `check` or `clippy`) for the target. The caller adds packages
+    /// and a profile.
     pub(crate) fn cargo(&self, subcommand: &str) -> Result<Command> {
         let mut first_in_path = Vec::new();
         let mut command = match (&self.linker, &self.other_rust) {
@@ -97,7 +99,8 @@ impl Toolchain {
         if let Some(dir) = &self.other_rust {
             first_in_path.push(dir.join("cargo"));
             command.env("CARGO", dir.join("cargo")).env("RUSTC", dir.join("rustc"));
-            // With rustup's libraries in this path, the compiler would look for the source in rustup's folder.
+            // With rustup's libraries in this path, the compiler would look for the source in
+            // rustup's folder.
             command.env_remove("LD_LIBRARY_PATH");
             command.env("RUSTC_BOOTSTRAP", "1").arg("-Zbuild-std=std,panic_abort");
             command.env("CARGO_TARGET_DIR", self.target_dir()?);
@@ -118,7 +121,8 @@ impl Toolchain {
         Ok(self.target_dir()?.join(self.target.triple()).join(folder).join(name))
     }
 
-    /// Build scripts watch `RUSTC_BOOTSTRAP`. In one folder, the two compilers would undo each other's work.
+    /// Build scripts watch `RUSTC_BOOTSTRAP`. In one folder, the two compilers would undo each
+    /// other's work.
     fn target_dir(&self) -> Result<PathBuf> {
         let usual = target_dir()?;
         Ok(if self.other_rust.is_some() { usual.join("cross") } else { usual })

@@ -7,7 +7,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The path of a program that is written in Rust. It is compiled only if conda-forge's build can't be had.
+/// The path of a program that is written in Rust. It is compiled only if conda-forge's build can't
+/// be had.
 pub(crate) fn rust_program(name: &str, version: &str) -> Result<PathBuf> {
     if is_installed(name) {
         return Ok(name.into());
@@ -21,7 +22,8 @@ pub(crate) fn rust_program(name: &str, version: &str) -> Result<PathBuf> {
     Ok(dir.join("bin").join(name))
 }
 
-/// The path of a program that is written in Go. `package` is what `go install` takes, with a version.
+/// The path of a program that is written in Go. `package` is what `go install` takes, with a
+/// version.
 pub(crate) fn go_program(name: &str, package: &str) -> Result<PathBuf> {
     if is_installed(name) {
         return Ok(name.into());
@@ -34,7 +36,8 @@ pub(crate) fn pebble(name: &str) -> Result<PathBuf> {
     from_go(name, &format!("github.com/letsencrypt/pebble/v2/cmd/{name}@v2.10.1"))
 }
 
-/// The path of the judge of histories, which is built from `tests/porcupine`. Its `go.sum` pins Porcupine.
+/// The path of the judge of histories, which is built from `tests/porcupine`. Its `go.sum` pins
+/// Porcupine.
 pub(crate) fn porcupine() -> Result<PathBuf> {
     let root = root().canonicalize()?;
     let program = root.join("target/porcupine/judge");
@@ -59,7 +62,8 @@ pub(crate) fn prometheus() -> PathBuf {
     from_conda_forge("prometheus", "2.34.0", "prometheus").unwrap_or_else(|| "prometheus".into())
 }
 
-/// The path of the Nomad that benchmarks run beside Shoal, unless `SHOAL_BENCH_NOMAD` names another one.
+/// The path of the Nomad that benchmarks run beside Shoal, unless `SHOAL_BENCH_NOMAD` names another
+/// one.
 pub(crate) fn nomad() -> PathBuf {
     let named = std::env::var_os("SHOAL_BENCH_NOMAD").map(PathBuf::from);
     named.or_else(|| from_conda_forge("nomad", "1.11.3", "nomad")).unwrap_or_else(|| "nomad".into())
@@ -98,7 +102,8 @@ fn python_behind_shim() -> Option<PathBuf> {
     (!real.starts_with("/usr")).then_some(real)
 }
 
-/// The path of `program` in a package of conda-forge. `None` if the machine has no micromamba, or that fails.
+/// The path of `program` in a package of conda-forge. `None` if the machine has no micromamba, or
+/// that fails.
 pub(crate) fn from_conda_forge(package: &str, version: &str, program: &str) -> Option<PathBuf> {
     let dir = root().canonicalize().ok()?.join(format!("target/{package}-{version}"));
     let program = dir.join("bin").join(program);

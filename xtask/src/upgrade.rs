@@ -5,8 +5,8 @@ use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Turns the last commit into a made-up next version: one more feature level, and a field in a service, a task and a
-/// status.
+/// Turns the last commit into a made-up next version: one more feature level, and a field in a
+/// service, a task and a status.
 const NEXT_VERSION: &str = "tests/it/upgrades/next-version.patch";
 
 /// Builds `commit`.

@@ -1,4 +1,5 @@
-//! Builds the dashboard in `web/`. Cargo only embeds the result, so that the product builds without Node.js.
+//! Builds the dashboard in `web/`. Cargo only embeds the result, so that the product builds without
+//! Node.js.
 
 use crate::commands::{cargo, example, output, root, run, sealed};
 use crate::machine::{install, is_installed, require_root};
@@ -8,14 +9,16 @@ use std::process::Command;
 const TOOLS: &[(&str, &str)] = &[("nodejs", "node"), ("npm", "npm")];
 const BUILT: &str = "web/dist/index.html.gz";
 
-/// Installs the libraries of the lock file, without running any script of theirs, and builds `web/dist`.
+/// Installs the libraries of the lock file, without running any script of theirs, and builds
+/// `web/dist`.
 pub(crate) fn build() -> Result<()> {
     install(TOOLS)?;
     npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"])?;
     npm(&["run", "build"])
 }
 
-/// For a user's first build, which must not depend on Node.js. Returns whether there is a page to embed.
+/// For a user's first build, which must not depend on Node.js. Returns whether there is a page to
+/// embed.
 pub(crate) fn build_if_possible() -> bool {
     if !TOOLS.iter().all(|(_, program)| is_installed(program)) {
         println!("The dashboard is not built, because that needs Node.js and npm.");

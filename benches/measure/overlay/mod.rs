@@ -82,7 +82,8 @@ pub(crate) async fn prepare(hosts: &Hosts) -> Result<()> {
     idle_everywhere(&nodes?, IDLE, IMAGE, NETWORK, "vip").await
 }
 
-/// A service with one task in `network` on every node, which does nothing. The first node takes the request.
+/// A service with one task in `network` on every node, which does nothing. The first node takes the
+/// request.
 async fn idle_everywhere(
     nodes: &[Api],
     name: &str,
@@ -127,7 +128,8 @@ async fn client_place(hosts: &mut Hosts) -> Result<Netns> {
     Ok(Netns::of_process(pid))
 }
 
-/// The virtual address of a service in its own network, which comes after that of the published ports.
+/// The virtual address of a service in its own network, which comes after that of the published
+/// ports.
 fn virtual_address(service: &Value) -> Result<Ipv4Addr> {
     let addresses = list(&service["Endpoint"]["VirtualIPs"]);
     let last = addresses.last().context("no virtual address")?;

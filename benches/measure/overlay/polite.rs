@@ -1,5 +1,6 @@
-//! The web server under update: on its stop signal it takes what waits in its queue and then no more connections, answers
-//! the next request of each open one with `connection: close`, and ends when all are closed.
+//! The web server under update: on its stop signal it takes what waits in its queue and then no
+//! more connections, answers the next request of each open one with `connection: close`, and ends
+//! when all are closed.
 
 use anyhow::{Context as _, Result, ensure};
 use std::time::Duration;
@@ -79,7 +80,8 @@ async fn converse(stream: &mut TcpStream, stopping: &mut watch::Receiver<bool>) 
         stream.write_all(answer.as_bytes()).await?;
         if last {
             stream.shutdown().await?;
-            // Until the client has closed its side too: closing before that could cost it the answer.
+            // Until the client has closed its side too: closing before that could cost it the
+            // answer.
             let mut rest = [0; 64];
             while stream.read(&mut rest).await? > 0 {}
             return Ok(());

@@ -1,7 +1,8 @@
-//! The time from a changed line to the new answer, on one server: `shoal deploy`, and Docker's `build` and `service update`.
+//! The time from a changed line to the new answer, on one server: `shoal deploy`, and Docker's
+//! `build` and `service update`.
 //!
-//! Neither side gets a setting beyond the way in for visitors, which is a route or a published port. One visitor asks all
-//! the time, over plain HTTP, because Swarm has no proxy.
+//! Neither side gets a setting beyond the way in for visitors, which is a route or a published
+//! port. One visitor asks all the time, over plain HTTP, because Swarm has no proxy.
 
 use super::place::Netns;
 use crate::api::until;
@@ -38,8 +39,9 @@ const COMPOSE_FILE: &str = r#"services:
     build: .
     x-routes: ["shop.localhost:80,tls=off"]
 "#;
-/// Gets the socket, the folder and the number of the release. The port is the host's own: Swarm's mesh needs IPVS in the kernel.
-/// The client is the one that comes with Debian's `dockerd`, because a newer one needs a plugin for BuildKit.
+/// Gets the socket, the folder and the number of the release. The port is the host's own: Swarm's
+/// mesh needs IPVS in the kernel. The client is the one that comes with Debian's `dockerd`, because
+/// a newer one needs a plugin for BuildKit.
 const SWARM_RELEASE: &str = include_str!("swarm_release.sh");
 
 /// What the visitor has seen of one release.
@@ -50,7 +52,8 @@ struct Visits {
     failed: usize,
 }
 
-/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is installed.
+/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is
+/// installed.
 pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<()> {
     println!("min / median / max; one node; a request every {PAUSE:?}");
     for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|part| part == *name))
@@ -93,7 +96,8 @@ async fn on_server(hosts: &mut Hosts, name: &str, times: usize) -> Result<()> {
     repeat(host, &folder, name, times, update).await
 }
 
-/// `release` gets the number of the release, of which 0 is the first, and returns when its commands have ended.
+/// `release` gets the number of the release, of which 0 is the first, and returns when its commands
+/// have ended.
 async fn repeat(
     host: &Host,
     folder: &Path,

@@ -49,7 +49,8 @@ impl Server {
         std::fs::write(&file, text)?;
         let process = place.start(&["nginx", "-c", &file.display().to_string()])?;
         place.wait_listener(&PORT.to_string()).await?;
-        // Leftovers of earlier connections would collide with new ones that come from the same port by another path.
+        // Leftovers of earlier connections would collide with new ones that come from the same port
+        // by another path.
         place.run(&["sysctl", "-qw", "net.ipv4.tcp_max_tw_buckets=0"]).await?;
         Ok(Self { _process: process, _dir: dir })
     }
@@ -158,7 +159,8 @@ async fn declare(
     Netns::of_service(worker, SERVICE, network).await
 }
 
-/// The rival: a port of the host, and from container to container. Its mesh needs IPVS in the kernel.
+/// The rival: a port of the host, and from container to container. Its mesh needs IPVS in the
+/// kernel.
 async fn swarm(nodes: &[Api], image: &str) -> Result<()> {
     const NETWORK: &str = "bench-site";
     let [first, .., client, server] = nodes else {
@@ -189,8 +191,9 @@ async fn swarm(nodes: &[Api], image: &str) -> Result<()> {
 struct Trackers(Vec<Netns>);
 
 impl Trackers {
-    /// The server is reached at one address by several ways. Tracked connections that ended a moment ago by one way are
-    /// in the way of connections by another one from the same port: they are forgotten first.
+    /// The server is reached at one address by several ways. Tracked connections that ended a
+    /// moment ago by one way are in the way of connections by another one from the same port: they
+    /// are forgotten first.
     async fn clear(&self) -> Result<()> {
         for place in &self.0 {
             place.run(&["conntrack", "-F"]).await?;

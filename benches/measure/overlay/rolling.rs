@@ -1,4 +1,5 @@
-//! A rolling update of ten tasks under load, through the published port of every node and through the virtual address.
+//! A rolling update of ten tasks under load, through the published port of every node and through
+//! the virtual address.
 
 use super::place::Netns;
 use super::polite;

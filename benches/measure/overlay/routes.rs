@@ -45,7 +45,8 @@ pub(super) async fn measure(hosts: &mut Hosts, times: Option<usize>) -> Result<(
     Ok(())
 }
 
-/// Makes a service with a route, and with one task on each of `nodes`. Returns the web servers in them.
+/// Makes a service with a route, and with one task on each of `nodes`. Returns the web servers in
+/// them.
 async fn deploy(hosts: &Hosts, name: &str, nodes: &[&str]) -> Result<Vec<Server>> {
     let all = hosts.cluster.state.hosts.iter().map(|host| host.name.as_str());
     let others = all.filter(|node| !nodes.contains(node));

@@ -1,4 +1,5 @@
-//! How soon every node knows a new task, and what a network across hosts adds to the start of a container.
+//! How soon every node knows a new task, and what a network across hosts adds to the start of a
+//! container.
 
 use super::place::Netns;
 use super::{IDLE, NETWORK};
@@ -62,7 +63,8 @@ impl Growing {
         Ok(Self { api, places })
     }
 
-    /// Adds task number `count`. Returns the times until it is shown as running, and known on the first and last node.
+    /// Adds task number `count`. Returns the times until it is shown as running, and known on the
+    /// first and last node.
     async fn grow(&self, count: usize) -> Result<[Duration; 3]> {
         let Self { api, places } = self;
         let watchers: Vec<_> =

@@ -1,7 +1,8 @@
-//! An update under load, in Shoal and in Docker Swarm: three hosts each, the same spec, server and clients.
+//! An update under load, in Shoal and in Docker Swarm: three hosts each, the same spec, server and
+//! clients.
 //!
-//! Clients look the service up for every request. Swarm has virtual addresses only on a kernel with IPVS, so both are
-//! also measured with `dnsrr`.
+//! Clients look the service up for every request. Swarm has virtual addresses only on a kernel with
+//! IPVS, so both are also measured with `dnsrr`.
 
 use super::place::Netns;
 use super::{IDLE, NETWORK, polite};
@@ -19,7 +20,8 @@ use tokio::net::{TcpStream, UdpSocket};
 
 const SERVICE: &str = "polite";
 const IMAGE: &str = "polite:latest";
-/// Swarm asks the image's registry before every task. This one refuses at once, so no time-out counts against it.
+/// Swarm asks the image's registry before every task. This one refuses at once, so no time-out
+/// counts against it.
 const SWARM_IMAGE: &str = "127.0.0.1:5000/polite:latest";
 const HOSTS: u8 = 3;
 const BATCHES: usize = 5;
@@ -31,7 +33,8 @@ const REQUEST_MAX: Duration = Duration::from_secs(3);
 /// Between two looks at all tasks.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
-/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is installed.
+/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is
+/// installed.
 pub(crate) async fn measure(part: Option<&str>, replicas: Option<usize>) -> Result<()> {
     for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|part| part == *name))
     {
@@ -73,7 +76,8 @@ async fn in_cluster(hosts: &mut Hosts, name: &str, replicas: usize) -> Result<()
     Ok(())
 }
 
-/// Swarm does not wait for `Monitor` between batches, and Shoal does. A short one makes them do the same.
+/// Swarm does not wait for `Monitor` between batches, and Shoal does. A short one makes them do the
+/// same.
 fn spec(name: &str, image: &str, replicas: usize, mode: &str) -> Value {
     json!({
         "Name": name,

@@ -1,5 +1,5 @@
-//! The rival in userspace: Debian's wireguard-go between the same two hosts, with a network namespace behind each host
-//! in the place of a container.
+//! The rival in userspace: Debian's wireguard-go between the same two hosts, with a network
+//! namespace behind each host in the place of a container.
 
 use super::place::Netns;
 use super::streams::Way;

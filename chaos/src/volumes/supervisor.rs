@@ -1,4 +1,5 @@
-//! The part of a simulated daemon that gets orders about volumes from the leader, has them carried out, and reports.
+//! The part of a simulated daemon that gets orders about volumes from the leader, has them carried
+//! out, and reports.
 
 use super::worker::{Transfer, Worker};
 use crate::engine::FakeEngine;
@@ -198,7 +199,8 @@ impl Supervisor {
     }
 }
 
-/// Removes the staged data and the copies that no order needs, and opens the volumes that none guards.
+/// Removes the staged data and the copies that no order needs, and opens the volumes that none
+/// guards.
 fn tidy(disk: &mut VolumeDisk, Orders { own, volumes }: &Orders) {
     disk.staged.retain(|operation, staged| {
         let sealed = staged.is_sealed.then_some(staged.stamp);

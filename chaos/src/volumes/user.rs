@@ -87,7 +87,8 @@ impl Database {
         let mut spec = specs::service(name.clone(), ServiceMode::Replicated { replicas: 1 });
         spec.task.container.mounts.push(specs::volume_mount(name.clone()));
         spec.volumes.insert(name, self.policy());
-        // Both databases with copies may lose their holders at once, which must not cost the quorum.
+        // Both databases with copies may lose their holders at once, which must not cost the
+        // quorum.
         let managers = (1..=CANDIDATES).filter(|_| self != Self::BackedUp);
         let barred = managers.chain([LEAVER]).map(|node| format!("node.hostname!={}", host(node)));
         spec.task.placement.constraints.extend(barred);
@@ -123,7 +124,8 @@ fn repository() -> Repository {
     Repository { location: "s3:backups.test/shop".to_owned(), secret: "backup".to_owned() }
 }
 
-/// Makes the database, and replaces its data until the faults have ended and each of its actions has worked.
+/// Makes the database, and replaces its data until the faults have ended and each of its actions
+/// has worked.
 pub(crate) async fn run(world: World, database: Database) {
     let mut user = User { api: Api::new(world.clone()), database };
     user.create().await;
@@ -174,7 +176,8 @@ impl User {
         state.volumes().map(|volume| &**volume).find(|volume| volume.name == self.database.name())
     }
 
-    /// The volume, if it has no operation, is being written, and has the protection that it asks for.
+    /// The volume, if it has no operation, is being written, and has the protection that it asks
+    /// for.
     fn volume_at_rest(&self, state: &State) -> Option<Volume> {
         let volume = self.volume(state)?;
         let is_protected = match self.database {
@@ -223,7 +226,8 @@ impl User {
         self.replace(volume, DataSource::Backup { repository: repository(), choice }).await;
     }
 
-    /// Takes the holder away until the volume has failed over. The user says that it is off only while that is true.
+    /// Takes the holder away until the volume has failed over. The user says that it is off only
+    /// while that is true.
     async fn lose_holder(&mut self, volume: &Volume) {
         let world = self.api.world.clone();
         let Some(holder) = world.number_of(volume.node_id) else { return };

@@ -9,7 +9,8 @@ use std::time::Duration;
 /// Time between two writes of a database.
 const WRITE_PERIOD: Duration = Duration::from_millis(20);
 
-/// An operation that is cancelled may still stop its tasks for this long, because the leader had decided that before.
+/// An operation that is cancelled may still stop its tasks for this long, because the leader had
+/// decided that before.
 const CANCELLATION_LAG: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]

@@ -1,5 +1,5 @@
-//! What a simulated node does about one order. Like a real one, it compares the order with its disk, and does what is
-//! missing.
+//! What a simulated node does about one order. Like a real one, it compares the order with its
+//! disk, and does what is missing.
 
 use crate::volume_disk::{Content, LocalVolume, Snapshot, Staged, VolumeDisk};
 use crate::world::World;
@@ -82,7 +82,8 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Puts the staged data of this epoch in place, if there is any. False: a container is in the way.
+    /// Puts the staged data of this epoch in place, if there is any. False: a container is in the
+    /// way.
     fn activate(&mut self) -> bool {
         let volume = self.volume();
         let stamp = stamp_of(volume);
@@ -95,7 +96,8 @@ impl<'a> Worker<'a> {
         true
     }
 
-    /// Renames the local volume, which gets `stamp` if it has none. False: it is only closed, because a container runs on it.
+    /// Renames the local volume, which gets `stamp` if it has none. False: it is only closed,
+    /// because a container runs on it.
     fn set_aside(&mut self, stamp: Stamp) -> bool {
         let name = &self.volume().name;
         let Some(local) = self.disk.local.get_mut(name) else { return true };
@@ -135,7 +137,8 @@ impl<'a> Worker<'a> {
         Some(Held { layout: Layout::Btrfs, is_fenced, backup, ..Held::default() })
     }
 
-    /// Sets the data of an earlier epoch aside, or removes it. Returns what the report says, once that is done.
+    /// Sets the data of an earlier epoch aside, or removes it. Returns what the report says, once
+    /// that is done.
     fn settle(&mut self, former: &FormerData) -> Option<(u64, Option<String>)> {
         let volume = self.volume();
         let stamp = Stamp { volume_id: volume.id, epoch: former.epoch };
@@ -211,7 +214,8 @@ impl<'a> Worker<'a> {
         copies.chain(pass).map(|(node_id, purpose)| (node_id, transfer(purpose))).collect()
     }
 
-    /// Takes data from the holder, if the node's own order agrees. Transfers may overtake each other.
+    /// Takes data from the holder, if the node's own order agrees. Transfers may overtake each
+    /// other.
     pub(super) fn receive(&mut self, transfer: Transfer) {
         let volume = self.volume();
         if transfer.epoch != volume.epoch || !expects(self.order, self.own, transfer.method()) {

@@ -4,7 +4,8 @@ use crate::world::World;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The shortest stretch of a day. Each loop of the leader makes a full pass in it, and so notices the date.
+/// The shortest stretch of a day. Each loop of the leader makes a full pass in it, and so notices
+/// the date.
 pub(super) const STRETCH_MIN: Duration = Duration::from_secs(31);
 /// How long the team's work may take, and then again how long the cluster may take to be well.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);

@@ -20,7 +20,8 @@ pub(super) const OWNER: &str = "owner";
 /// The lifetime of the token that is made each week.
 pub(super) const TOKEN_DAYS: u32 = 30;
 
-/// A certificate of 90 days is due 18 days before its end at the latest. A node needs two stretches to notice the date.
+/// A certificate of 90 days is due 18 days before its end at the latest. A node needs two stretches
+/// to notice the date.
 const LIFE_LEFT_MIN: Duration = DAY.saturating_mul(14);
 
 pub(super) fn token_name(day: u64) -> String {
@@ -128,7 +129,8 @@ impl Evening<'_> {
             );
             let has_root = identity.as_ref().map(|identity| identity.root_der()) == root;
             self.require("all nodes have the current root", has_root, number);
-            // The first week may be a part of one. A rotation is left out if it is due while the leader or the node restarts.
+            // The first week may be a part of one. A rotation is left out if it is due while the
+            // leader or the node restarts.
             let weeks = self.day / 7;
             let rotations = self.world.machine(number).overlay.key_rotations();
             let is_weekly = (weeks.saturating_sub(1)..=weeks + 1).contains(&rotations);

@@ -6,7 +6,8 @@ use shoal_store::snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Histories fill, and the first tokens are forgotten, within this time. Nothing is judged before it has passed.
+/// Histories fill, and the first tokens are forgotten, within this time. Nothing is judged before
+/// it has passed.
 const WARM_UP_DAYS: usize = 40;
 
 /// Numbers take more bytes as they get larger. Counts of objects must not grow at all.
@@ -39,7 +40,8 @@ impl Growth {
         self.0.push(sizes);
     }
 
-    /// The greatest value of each size in each quarter of the run. A peak does not depend on the day of the week.
+    /// The greatest value of each size in each quarter of the run. A peak does not depend on the
+    /// day of the week.
     fn peaks(&self) -> impl Iterator<Item = (&String, [usize; 4])> {
         let names: BTreeSet<&String> = self.0.iter().flat_map(BTreeMap::keys).collect();
         let days = self.0.len();

@@ -1,11 +1,13 @@
 //! A year in the life of a small shop, without faults: nothing may grow, expire or restart.
 //!
-//! A year has too many heartbeats to simulate. So each day is a stretch of normal running that begins at midnight, and then
-//! the wall clocks of all machines leap to the next midnight. Whatever follows the calendar sees a whole year, and so do the
-//! leader's loops. A timer that merely sleeps sees only the stretches, which add up to about four hours.
+//! A year has too many heartbeats to simulate. So each day is a stretch of normal running that
+//! begins at midnight, and then the wall clocks of all machines leap to the next midnight. Whatever
+//! follows the calendar sees a whole year, and so do the leader's loops. A timer that merely sleeps
+//! sees only the stretches, which add up to about four hours.
 //!
-//! `shop` has the stacks, `day` the pace, and `team` what people do each day. `evening` has what must hold when a day ends, and `growth`
-//! measures and judges the sizes. `wrong_clocks` is a short run of the same shop, with clocks that jump.
+//! `shop` has the stacks, `day` the pace, and `team` what people do each day. `evening` has what
+//! must hold when a day ends, and `growth` measures and judges the sizes. `wrong_clocks` is a short
+//! run of the same shop, with clocks that jump.
 
 mod day;
 mod evening;
@@ -102,7 +104,8 @@ async fn run_node(world: World, number: u64) -> turmoil::Result {
     }
 }
 
-/// All lifetimes and retentions are the defaults. Only the heartbeats are slower, to make a day cheaper.
+/// All lifetimes and retentions are the defaults. Only the heartbeats are slower, to make a day
+/// cheaper.
 fn founding() -> InitOptions {
     let spec = ClusterSpec {
         heartbeat_period_ms: 2_000,

@@ -16,15 +16,16 @@ use shoal_model::{Labels, NetworkId, NetworkSpec, SecretId, ServiceMode, Service
 pub(super) const SHOP: &str = "shop";
 pub(super) const WEB_REPLICAS: u64 = 2;
 
-/// One version of a stack. Its numbers are written with a fixed width, so that no text gets longer in the course of the year.
+/// One version of a stack. Its numbers are written with a fixed width, so that no text gets longer
+/// in the course of the year.
 pub(super) struct Release<'a> {
     pub(super) stack: &'a str,
     pub(super) day: u64,
 }
 
 impl Release<'_> {
-    /// The web application and the jobs get a new image and a new config each day, and a new secret each week. The database
-    /// never changes.
+    /// The web application and the jobs get a new image and a new config each day, and a new secret
+    /// each week. The database never changes.
     pub(super) fn shop(&self) -> Vec<Item> {
         let mut migrate = self.application("migrate", 1);
         migrate.job = Some(Job { max_concurrent: 1 });
@@ -105,7 +106,8 @@ impl Release<'_> {
         Content::Secret(Box::new(StackSecret { spec, data }))
     }
 
-    /// A client draws a new one for each deployment. The leader finds a network that exists already by its name.
+    /// A client draws a new one for each deployment. The leader finds a network that exists already
+    /// by its name.
     fn network_id(&self) -> NetworkId {
         NetworkId::from_bits(unique(self.day, self.stack))
     }

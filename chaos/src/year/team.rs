@@ -171,9 +171,11 @@ impl Team {
         self.must(request).await;
     }
 
-    /// Restarts a daemon, as an upgrade does. It must do with the certificate and the keys that it finds on its disk.
+    /// Restarts a daemon, as an upgrade does. It must do with the certificate and the keys that it
+    /// finds on its disk.
     async fn restart(&self, number: u64) {
-        // The leader must have noticed the new date. Otherwise the restart would hide a whole day from its schedules.
+        // The leader must have noticed the new date. Otherwise the restart would hide a whole day
+        // from its schedules.
         tokio::time::sleep(STRETCH_MIN).await;
         let world = &self.api.world;
         world.machine(number).restart.notify_waiters();

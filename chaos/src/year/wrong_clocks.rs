@@ -1,4 +1,5 @@
-//! The same shop, while the clock of a worker, of the leader or of all nodes jumps by a day in the middle of each release.
+//! The same shop, while the clock of a worker, of the leader or of all nodes jumps by a day in the
+//! middle of each release.
 
 use super::day::{PATIENCE, STRETCH_MIN, complete_jobs};
 use super::evening::{DAY, NODES, containers_of};

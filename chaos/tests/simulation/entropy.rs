@@ -1,7 +1,9 @@
-//! The system's randomness, replaced for this process by one that follows from nothing but the order of the calls.
+//! The system's randomness, replaced for this process by one that follows from nothing but the
+//! order of the calls.
 //!
-//! The order of the standard library's hash maps and the order in which tokio polls the branches of a `select!` come
-//! from it, below everything that takes a seed. Keys and salts made from it are as predictable as all else here.
+//! The order of the standard library's hash maps and the order in which tokio polls the branches of
+//! a `select!` come from it, below everything that takes a seed. Keys and salts made from it are as
+//! predictable as all else here.
 
 use std::arch::asm;
 use std::cell::Cell;
@@ -15,7 +17,8 @@ thread_local! {
 ///
 /// # Safety
 /// `buffer` is valid for writes of `len` bytes, as for the C library's function.
-// SAFETY: the name and the signature are those of the C library's function, which no other object defines here.
+// SAFETY: the name and the signature are those of the C library's function, which no other object
+// defines here.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, len: usize, _flags: u32) -> isize {
     // A probe for the system call has no buffer.
@@ -31,12 +34,13 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, len: usize, _flags: u32) -> isiz
     isize::try_from(len).unwrap_or(isize::MAX)
 }
 
-/// Takes the place of syscall(2), through which `ring` draws its keys. A signature's length depends on them, and the
-/// layout of Raft's log depends on that length.
+/// Takes the place of syscall(2), through which `ring` draws its keys. A signature's length depends
+/// on them, and the layout of Raft's log depends on that length.
 ///
 /// # Safety
 /// As for the C library's function.
-// SAFETY: Linux passes variadic integers like named ones on both architectures, and the kernel ignores unused ones.
+// SAFETY: Linux passes variadic integers like named ones on both architectures, and the kernel
+// ignores unused ones.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn syscall(
     number: libc::c_long,

@@ -58,7 +58,8 @@ enum FarEnd {
 /// The address of one daemon. Any number of its requests may be under way at once.
 #[derive(Clone)]
 pub(crate) struct Client {
-    /// The machine that flags, environment or context name. Commands about one machine go nowhere else.
+    /// The machine that flags, environment or context name. Commands about one machine go nowhere
+    /// else.
     pub(crate) dialer: Arc<Dialer>,
     /// What a login, or a stored context with an `ssh://` address, knows of its cluster.
     pub(crate) managers: Option<Arc<Managers>>,
@@ -118,7 +119,8 @@ impl Client {
         }
     }
 
-    /// A client for a daemon that the user has not chosen to work with, such as a worker's. Its answers are bounded.
+    /// A client for a daemon that the user has not chosen to work with, such as a worker's. Its
+    /// answers are bounded.
     pub(crate) fn untrusted(dialer: Dialer) -> Self {
         Self {
             dialer: Arc::new(dialer),
@@ -139,7 +141,8 @@ impl Client {
         Self { is_trusted: true, ..Self::untrusted(dialer) }
     }
 
-    /// A client that asks on behalf of a web page: the daemon enforces `limit`, and connections are reused.
+    /// A client that asks on behalf of a web page: the daemon enforces `limit`, and connections are
+    /// reused.
     pub(crate) fn limited(self, limit: Limit) -> Self {
         Self { limit: Some(limit), ..self }
     }
@@ -154,13 +157,15 @@ impl Client {
         Self { target: Target::Machine, ..self.clone() }
     }
 
-    /// A client that stays with the manager that answers now, for requests that belong together on one machine.
+    /// A client that stays with the manager that answers now, for requests that belong together on
+    /// one machine.
     pub(crate) async fn of_one_manager(&self) -> Result<Self> {
         let Some(managers) = self.choice() else { return Ok(self.clone()) };
         Ok(Self { dialer: managers.manager().await?, target: Target::Manager, ..self.clone() })
     }
 
-    /// For a client of [one manager](Self::of_one_manager): whether that one is lost, and another has been found.
+    /// For a client of [one manager](Self::of_one_manager): whether that one is lost, and another
+    /// has been found.
     pub(crate) async fn is_replaced(&self) -> bool {
         match &self.managers {
             Some(managers) if self.target == Target::Manager => {
@@ -175,7 +180,8 @@ impl Client {
         self.choice().is_some_and(|managers| managers.has_others())
     }
 
-    /// Runs a command, and meanwhile notices within seconds if its manager or its machine falls silent.
+    /// Runs a command, and meanwhile notices within seconds if its manager or its machine falls
+    /// silent.
     pub(crate) async fn attending<T>(&self, command: impl Future<Output = T>) -> T {
         let attend = async {
             match (&self.managers, self.target) {
@@ -257,8 +263,8 @@ impl Client {
         Ok(levels.any(|text| text.parse::<u32>().is_ok_and(|own| own < level::V0_2)))
     }
 
-    /// The user's highest role in `stack`, or without one in any. A command asks for it rather than trying what may be
-    /// refused, because each refusal is a warning in the audit log.
+    /// The user's highest role in `stack`, or without one in any. A command asks for it rather than
+    /// trying what may be refused, because each refusal is a warning in the audit log.
     pub(crate) async fn role_in(&self, stack: Option<&str>) -> Result<Option<Role>> {
         // Whoever reaches a daemon's own socket is root.
         if !self.dialer.is_tcp() {
@@ -306,7 +312,8 @@ impl Client {
         self.docker(Method::DELETE, path)
     }
 
-    /// A request to a route of `/shoal/v1`. `names` take the places of the path's segments in braces.
+    /// A request to a route of `/shoal/v1`. `names` take the places of the path's segments in
+    /// braces.
     pub(crate) fn v1<A, Q, B>(
         &self,
         endpoint: &Endpoint<A, Q, B>,
@@ -459,7 +466,8 @@ impl Call {
         self.bytes().await.map(drop)
     }
 
-    /// Sends a request that Docker answers without a body, and returns the warnings that Shoal may have put there.
+    /// Sends a request that Docker answers without a body, and returns the warnings that Shoal may
+    /// have put there.
     pub(crate) async fn warnings(self) -> Result<Vec<String>> {
         let answer: Updated = serde_json::from_slice(&self.bytes().await?).unwrap_or_default();
         Ok(answer.warnings.unwrap_or_default())
@@ -470,7 +478,8 @@ impl Call {
         decode(&self.bytes().await?)
     }
 
-    /// Sends the request and returns as soon as the headers have come. Each line of the body is one value.
+    /// Sends the request and returns as soon as the headers have come. Each line of the body is one
+    /// value.
     pub(crate) async fn json_lines<T: DeserializeOwned>(
         self,
     ) -> Result<BoxStream<'static, Result<T>>> {
@@ -495,7 +504,8 @@ impl Call {
         Ok(self.headers_and_chunks().await?.1)
     }
 
-    /// Like [`Self::chunks`], for a stream that may be silent for long. It fails once another manager has taken over.
+    /// Like [`Self::chunks`], for a stream that may be silent for long. It fails once another
+    /// manager has taken over.
     pub(crate) async fn followed(self) -> Result<Chunks> {
         let (mut head, body) = self.response().await?.into_parts();
         let chunks = body.into_data_stream().map_err(io::Error::other).boxed();
@@ -527,7 +537,8 @@ impl Call {
         whole(self.response().await?, bytes_max).await
     }
 
-    /// The response, unless it is an error. "Not modified" is not an error: the object was already in the wanted state.
+    /// The response, unless it is an error. "Not modified" is not an error: the object was already
+    /// in the wanted state.
     fn response(self) -> BoxFuture<'static, Result<Response<Incoming>>> {
         Box::pin(async move {
             let client = self.client.clone();
@@ -555,7 +566,8 @@ impl Call {
     }
 }
 
-/// Most answers fit their type as they are. The others, such as one with `null` for a list, are read by Go's rules.
+/// Most answers fit their type as they are. The others, such as one with `null` for a list, are
+/// read by Go's rules.
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
     let body = if body.is_empty() { b"null" } else { body };
     serde_json::from_slice(body).or_else(|_| {

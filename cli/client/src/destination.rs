@@ -10,8 +10,9 @@ pub(crate) const SSH_LABEL: &str = "shoal.ssh";
 /// The longest name in DNS.
 const NAME_BYTES_MAX: usize = 253;
 
-/// `[USER@]HOST[:PORT]`. The text may come from a node's label or address, and `ssh` passes user and host to the shell
-/// of a `ProxyCommand`. So they hold only characters that mean nothing to a shell, and can't be taken for an option.
+/// `[USER@]HOST[:PORT]`. The text may come from a node's label or address, and `ssh` passes user
+/// and host to the shell of a `ProxyCommand`. So they hold only characters that mean nothing to a
+/// shell, and can't be taken for an option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Destination {
     pub(crate) user: Option<String>,
@@ -24,7 +25,8 @@ pub(crate) struct Destination {
 pub(crate) struct InvalidDestination;
 
 impl Destination {
-    /// Where a node's label leads. A node that has joined by hand has none, and is tried at its address as `user`.
+    /// Where a node's label leads. A node that has joined by hand has none, and is tried at its
+    /// address as `user`.
     pub(crate) fn of_node(node: &Node, user: Option<&str>) -> Result<Self, InvalidDestination> {
         match node.spec.labels.get(SSH_LABEL) {
             Some(label) => label.parse(),

@@ -15,7 +15,8 @@ pub(crate) const OLD_DAEMON: &str = "the daemon is too old to check what this do
 /// A failed command.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
-    /// The daemon answered with an error. Commands go by its code; the status is only passed on to the dashboard.
+    /// The daemon answered with an error. Commands go by its code; the status is only passed on to
+    /// the dashboard.
     #[error("Error response from daemon: {message}")]
     Daemon { status: StatusCode, code: ErrorCode, message: String },
     /// There is no answer at all.
@@ -92,7 +93,8 @@ impl CliError {
         Self::Refused(text.to_owned())
     }
 
-    /// For a `command` that works on the machine that runs it, in the binary that has only the client.
+    /// For a `command` that works on the machine that runs it, in the binary that has only the
+    /// client.
     pub(crate) fn needs_server(command: &str) -> Self {
         Self::Refused(format!(
             "`shoal {command}` works on a Linux server, and this program is only the client. Run it \
@@ -110,8 +112,8 @@ impl CliError {
         matches!(self.code(), Some(ErrorCode::NotFound | ErrorCode::NoSuchImage))
     }
 
-    /// For a check that a daemon of 0.1.0 has no route for, about an object that is known to exist. The client has no
-    /// rule of its own to go by, so the command stops and names another way.
+    /// For a check that a daemon of 0.1.0 has no route for, about an object that is known to exist.
+    /// The client has no rule of its own to go by, so the command stops and names another way.
     pub(crate) fn or_old_daemon(self, other_way: &str) -> Self {
         if !self.is_not_found() {
             return self;
@@ -119,7 +121,8 @@ impl CliError {
         Self::Refused(format!("{OLD_DAEMON}: upgrade it, or {other_way}"))
     }
 
-    /// Says what it means that a daemon lacks a route of `/shoal/v1`. The code stays, so that a command can fall back.
+    /// Says what it means that a daemon lacks a route of `/shoal/v1`. The code stays, so that a
+    /// command can fall back.
     pub(crate) fn explain_missing_route(mut self) -> Self {
         if let Self::Daemon { code: ErrorCode::NotFound, message, .. } = &mut self
             && message == NO_SUCH_ROUTE
@@ -138,7 +141,8 @@ impl CliError {
         self.exit_code()
     }
 
-    /// As `docker`: 1 for an error, 125 for an error of the daemon in `run`, the container's own code otherwise.
+    /// As `docker`: 1 for an error, 125 for an error of the daemon in `run`, the container's own
+    /// code otherwise.
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::Exit(code) => *code,
@@ -167,7 +171,8 @@ impl CliError {
     }
 }
 
-/// What to do about a daemon that can't be reached. Starting one on this computer helps only if it belongs here.
+/// What to do about a daemon that can't be reached. Starting one on this computer helps only if it
+/// belongs here.
 pub(crate) fn advice(address: &str) -> &'static str {
     if address.starts_with("unix://") && !has_server() {
         "This program is only the client. Set a server up with `shoal machine init USER@HOST`, choose one from \
@@ -179,8 +184,8 @@ pub(crate) fn advice(address: &str) -> &'static str {
     }
 }
 
-/// Prints the command-line error, or the requested help. Exit codes as docker's: 125 for a flag or its value, 1 for the
-/// wrong words or too few of them.
+/// Prints the command-line error, or the requested help. Exit codes as docker's: 125 for a flag or
+/// its value, 1 for the wrong words or too few of them.
 pub fn usage(error: &clap::Error) -> ExitCode {
     use clap::error::{ContextKind, ContextValue, ErrorKind};
     // If standard error is closed, there is nowhere to report that.

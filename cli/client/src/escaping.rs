@@ -1,7 +1,8 @@
 //! Keeps what other people have written from giving commands to the user's terminal.
 //!
-//! A message may quote a deployer's label, a registry's answer or a task's log. So that no message is overlooked, the macros here
-//! replace those of the standard library in this whole crate. Code that moves the cursor on purpose calls `std::eprint!`.
+//! A message may quote a deployer's label, a registry's answer or a task's log. So that no message
+//! is overlooked, the macros here replace those of the standard library in this whole crate. Code
+//! that moves the cursor on purpose calls `std::eprint!`.
 
 use shoal_model::error::escaped;
 use std::io::IsTerminal as _;
@@ -28,7 +29,8 @@ pub(crate) fn for_terminal(text: &str) -> String {
     text.replace("\r\n", "\n").split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// A program's output as it can be quoted: without colours, and with only the first and last states of a line that was redrawn.
+/// A program's output as it can be quoted: without colours, and with only the first and last states
+/// of a line that was redrawn.
 pub(crate) fn plain_output(text: &str) -> String {
     let shortened = |line: &str| {
         let shown = line.trim_end_matches('\r');

@@ -1,4 +1,5 @@
-//! The command line's own user-facing text, kept as files in `golden/` so that changes show in the diff.
+//! The command line's own user-facing text, kept as files in `golden/` so that changes show in the
+//! diff.
 //!
 //! `SHOAL_UPDATE_GOLDEN=1 cargo test --package shoal-client golden` regenerates them.
 
@@ -23,7 +24,8 @@ pub(crate) fn check(name: &str, found: &str) {
     );
 }
 
-/// The output of a command line that does not run, the same on every terminal and in every environment.
+/// The output of a command line that does not run, the same on every terminal and in every
+/// environment.
 fn printed(words: &[&str]) -> String {
     let command = crate::grammar(|daemon| daemon).term_width(100);
     let words = ["shoal"].into_iter().chain(words.iter().copied());

@@ -2,7 +2,8 @@
 
 use clap::Command;
 
-/// Headings, and the commands below each. A command that is not named here is listed under [`OTHERS`].
+/// Headings, and the commands below each. A command that is not named here is listed under
+/// [`OTHERS`].
 const GROUPS: [(&str, &str); 6] = [
     ("Applications in a cluster", "deploy stack service route ingress cert secret config ui"),
     (

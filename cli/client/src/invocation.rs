@@ -1,4 +1,5 @@
-//! Reads the command line as Docker's client does: Go's forms of flags, and plugins for unknown commands.
+//! Reads the command line as Docker's client does: Go's forms of flags, and plugins for unknown
+//! commands.
 
 use crate::args::{Cli, GlobalFlags};
 use crate::connection::{self, config, context};
@@ -22,7 +23,8 @@ const SYSTEM_PLUGIN_DIRS: [&str; 4] = [
 /// Builds the description of all commands.
 type Grammar<'a> = &'a dyn Fn() -> clap::Command;
 
-/// The command to run, or the exit code after help or an error was printed. A plugin replaces this process.
+/// The command to run, or the exit code after help or an error was printed. A plugin replaces this
+/// process.
 pub(crate) fn parse(grammar: Grammar<'_>) -> std::result::Result<Cli, ExitCode> {
     let mut words: Vec<OsString> = std::env::args_os().collect();
     parse_words(grammar, &mut words).map_err(|refusal| match become_plugin(&words, &refusal) {
@@ -62,7 +64,8 @@ fn in_groups(grammar: Grammar<'_>, name: &str) -> Vec<String> {
     groups.map(|group| format!("`{program} {} {name}`", group.get_name())).collect()
 }
 
-/// Only a word that the parser refuses is rewritten, so a container's own arguments stay as they are.
+/// Only a word that the parser refuses is rewritten, so a container's own arguments stay as they
+/// are.
 fn parse_words(
     grammar: Grammar<'_>,
     words: &mut Vec<OsString>,
@@ -179,7 +182,8 @@ fn without(word: &OsStr, switch: &Arg, command: &clap::Command) -> Option<OsStri
     (end == 0 || !kept.is_empty() || !rest.is_empty()).then(|| format!("-{kept}{rest}").into())
 }
 
-/// Executes `docker-NAME` if the refusal is about the unknown command NAME. Returns if there is no such plugin.
+/// Executes `docker-NAME` if the refusal is about the unknown command NAME. Returns if there is no
+/// such plugin.
 fn become_plugin(words: &[OsString], refusal: &clap::Error) -> Result<()> {
     let Some((flags, name)) = unknown_command(words, refusal) else { return Ok(()) };
     config::choose_dir(flags.config.as_deref());

@@ -1,46 +1,51 @@
 //! The command line of `shoal`, and the client commands.
 //!
-//! A command parses its arguments, makes a request and renders the answer. Data goes to standard output, and everything
-//! else to standard error. Called by the name `docker`, the program behaves as Docker's client
-//! (docs/reference/client.md).
+//! A command parses its arguments, makes a request and renders the answer. Data goes to standard
+//! output, and everything else to standard error. Called by the name `docker`, the program behaves
+//! as Docker's client (docs/reference/client.md).
 //!
 //! # Modules
 //!
-//! * `args` defines what can be typed, `spec` turns flags into the API's objects, `commands` makes the requests, and
-//!   `render` turns the answers into text.
-//! * `connection` chooses the daemon and connects to it, and `client` speaks HTTP with it. Over ssh, all connections
-//!   to a machine share one login and one session.
-//! * `commands::login` makes the contexts that lead to an access port, and `connection::access_port` recognises that
-//!   port by its root.
-//! * `commands::scope` says whether a command is about one machine or about the cluster. For the cluster,
-//!   `connection::managers` finds a manager that answers, among those that `connection::roster` has stored.
-//! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a release is called.
-//! * `escaping` replaces `eprint!` and `eprintln!`, so that no message sends control characters to a terminal.
+//! * `args` defines what can be typed, `spec` turns flags into the API's objects, `commands` makes
+//!   the requests, and `render` turns the answers into text.
+//! * `connection` chooses the daemon and connects to it, and `client` speaks HTTP with it. Over
+//!   ssh, all connections to a machine share one login and one session.
+//! * `commands::login` makes the contexts that lead to an access port, and
+//!   `connection::access_port` recognises that port by its root.
+//! * `commands::scope` says whether a command is about one machine or about the cluster. For the
+//!   cluster, `connection::managers` finds a manager that answers, among those that
+//!   `connection::roster` has stored.
+//! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a
+//!   release is called.
+//! * `escaping` replaces `eprint!` and `eprintln!`, so that no message sends control characters to
+//!   a terminal.
 //! * `archive` packs and unpacks the user's files.
-//! * `doctor` checks a daemon and its cluster without changing them, and writes the file for a bug report. See
-//!   docs/reference/doctor.md.
-//! * `machine` sets up servers over ssh, and keeps no state of its own. See docs/reference/machines.md.
+//! * `doctor` checks a daemon and its cluster without changing them, and writes the file for a bug
+//!   report. See docs/reference/doctor.md.
+//! * `machine` sets up servers over ssh, and keeps no state of its own. See
+//!   docs/reference/machines.md.
 //! * [`server`] hands on the commands that only a Linux server runs.
-//! * `ui` is the dashboard's server. It keeps no state, and decides nothing about rights. `cli/build.rs` embeds the
-//!   page from `web/dist`. The daemon serves it on the access port through [`serve_page`]. See
-//!   docs/reference/dashboard.md.
+//! * `ui` is the dashboard's server. It keeps no state, and decides nothing about rights.
+//!   `cli/build.rs` embeds the page from `web/dist`. The daemon serves it on the access port
+//!   through [`serve_page`]. See docs/reference/dashboard.md.
 //!
 //! # What it never does
 //!
-//! The client decides nothing about the cluster. It depends on neither the engine nor the manager, so a change in them
-//! does not compile it again.
+//! The client decides nothing about the cluster. It depends on neither the engine nor the manager,
+//! so a change in them does not compile it again.
 //!
-//! It uses nothing that only Linux has, because it is also built for macOS. `cargo xtask cross` checks that.
+//! It uses nothing that only Linux has, because it is also built for macOS. `cargo xtask cross`
+//! checks that.
 //!
 //! # Invariants
 //!
 //! * After any failure of `machine`, running the same command again finishes the job.
-//! * A command about one machine goes to no other. No change is sent to a manager that has not shown the context's
-//!   cluster, and none is repeated unless that is safe.
+//! * A command about one machine goes to no other. No change is sent to a manager that has not
+//!   shown the context's cluster, and none is repeated unless that is safe.
 //! * A server's binary that was downloaded is used only if the key in this program has signed it.
 //! * The output of another machine is bounded, and never becomes part of a command.
-//! * The dashboard's server asks the daemon to limit the rights of each connection. It passes on no request of the page
-//!   until the daemon has confirmed that limit.
+//! * The dashboard's server asks the daemon to limit the rights of each connection. It passes on no
+//!   request of the page until the daemon has confirmed that limit.
 
 // Its macros reach only the modules that follow it.
 #[macro_use]
@@ -91,8 +96,8 @@ pub fn grammar(daemon_flags: fn(clap::Command) -> clap::Command) -> clap::Comman
     if program::program_name() == "docker" { root } else { help::grouped(root) }
 }
 
-/// Parses this process's command line and runs it. `server` is `None` in the binary that has only the client. `page` is
-/// for `ui`.
+/// Parses this process's command line and runs it. `server` is `None` in the binary that has only
+/// the client. `page` is for `ui`.
 // Not inlined, so that its stack is not part of every shim.
 #[inline(never)]
 pub fn main(server: Option<Server>, page: PageFiles) -> ExitCode {
@@ -142,7 +147,8 @@ pub fn main(server: Option<Server>, page: PageFiles) -> ExitCode {
     }
 }
 
-/// The client alone does not know the daemon's flags. It takes any, so that it can say where the command belongs.
+/// The client alone does not know the daemon's flags. It takes any, so that it can say where the
+/// command belongs.
 fn any_flags(daemon: clap::Command) -> clap::Command {
     let flags = clap::Arg::new("flags").num_args(0..).allow_hyphen_values(true).hide(true);
     daemon

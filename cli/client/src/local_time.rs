@@ -4,8 +4,8 @@ use jiff::tz::TimeZone;
 use shoal_model::Timestamp;
 use std::sync::LazyLock;
 
-/// `TimeZone::system` lists the machine's whole time zone database, which a short command should not wait for. It is
-/// needed only to find the name in `TZ`.
+/// `TimeZone::system` lists the machine's whole time zone database, which a short command should
+/// not wait for. It is needed only to find the name in `TZ`.
 static LOCAL: LazyLock<TimeZone> = LazyLock::new(|| {
     if std::env::var_os("TZ").is_some() {
         return TimeZone::system();
@@ -14,7 +14,8 @@ static LOCAL: LazyLock<TimeZone> = LazyLock::new(|| {
     TimeZone::tzif("Local", &file).unwrap_or(TimeZone::UTC)
 });
 
-/// Reads Unix seconds, a span before `now`, or RFC 3339, in which everything after the day may be left out.
+/// Reads Unix seconds, a span before `now`, or RFC 3339, in which everything after the day may be
+/// left out.
 pub(crate) fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
     Timestamp::parse(text, now).or_else(|| Timestamp::from_date(text, &LOCAL))
 }

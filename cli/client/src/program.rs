@@ -9,7 +9,8 @@ pub(crate) fn set_has_server(has_server: bool) {
     HAS_SERVER.store(has_server, Ordering::Relaxed);
 }
 
-/// Whether this binary has the daemon too. The client alone has not, also on Linux, so it must never be sent to a server.
+/// Whether this binary has the daemon too. The client alone has not, also on Linux, so it must
+/// never be sent to a server.
 pub(crate) fn has_server() -> bool {
     HAS_SERVER.load(Ordering::Relaxed)
 }
@@ -20,8 +21,8 @@ pub(crate) fn program_name() -> &'static str {
     if called.ends_with("docker") { "docker" } else { "shoal" }
 }
 
-/// Makes the commands that a message of the daemon recommends name this program. The daemon keeps Docker's phrases,
-/// because tools look for them.
+/// Makes the commands that a message of the daemon recommends name this program. The daemon keeps
+/// Docker's phrases, because tools look for them.
 pub(crate) fn with_own_hints(message: &str) -> String {
     let name = program_name();
     message

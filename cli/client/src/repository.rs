@@ -1,6 +1,7 @@
 //! Files that the client reads from a checked-out repository on its own initiative.
 //!
-//! A stranger's repository can link `Dockerfile` to `/proc/self/environ` or to a key, and the first error would print it.
+//! A stranger's repository can link `Dockerfile` to `/proc/self/environ` or to a key, and the first
+//! error would print it.
 
 use shoal_tree::normal;
 use std::io;
@@ -26,8 +27,8 @@ pub(crate) fn check_inside(dir: &Path, file: &Path, way_out: &str) -> io::Result
     }
 }
 
-/// The innermost directory that holds both the context and the Dockerfile as it was named. `None`: only `/` does, so the
-/// file is not part of the context's repository.
+/// The innermost directory that holds both the context and the Dockerfile as it was named. `None`:
+/// only `/` does, so the file is not part of the context's repository.
 pub(crate) fn around(context: &Path, dockerfile: &Path) -> io::Result<Option<PathBuf>> {
     let file = normal(&std::path::absolute(dockerfile)?);
     let names = [normal(&std::path::absolute(context)?), context.canonicalize()?];

@@ -1,6 +1,8 @@
-//! Where the client ends: the commands that only a Linux server runs, and what their code borrows from the client.
+//! Where the client ends: the commands that only a Linux server runs, and what their code borrows
+//! from the client.
 //!
-//! The client defines their flags, so that its help is the same everywhere. `cli` and `cli/host` carry them out.
+//! The client defines their flags, so that its help is the same everywhere. `cli` and `cli/host`
+//! carry them out.
 
 pub use crate::args::machine::{InstallArgs, UninstallArgs};
 pub use crate::args::playground::{DIR_DEFAULT, PlaygroundCommand, PlaygroundDir};
@@ -73,7 +75,8 @@ pub enum HostCommand {
     Playground(PlaygroundCommand),
 }
 
-/// Runs `command`, and reports its error. One thread is enough to wait for answers, and starts quicker than many.
+/// Runs `command`, and reports its error. One thread is enough to wait for answers, and starts
+/// quicker than many.
 pub fn run_to_end(command: impl Future<Output = Result<()>>) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,

@@ -1,4 +1,5 @@
-//! The one loop in which the client waits, and the one rule for which errors are worth another attempt.
+//! The one loop in which the client waits, and the one rule for which errors are worth another
+//! attempt.
 
 use crate::client::{Chunks, Client};
 use crate::error::{CliError, Result};
@@ -11,15 +12,16 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 /// The least time between two looks, so that a burst of changes counts as one.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// A watch does not announce everything that a command waits for, so it looks again after this time anyway.
+/// A watch does not announce everything that a command waits for, so it looks again after this time
+/// anyway.
 const WATCH_PERIOD: Duration = Duration::from_millis(500);
 /// The pauses between the attempts at a request grow, so that managers in trouble are not flooded.
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long a request is repeated. That is long enough for an election.
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// A stream that breaks this often in a row, each time before it is [`STREAM_AGE_MIN`] old, has another fault than its
-/// manager.
+/// A stream that breaks this often in a row, each time before it is [`STREAM_AGE_MIN`] old, has
+/// another fault than its manager.
 const BREAKS_MAX: usize = 5;
 const STREAM_AGE_MIN: Duration = Duration::from_secs(10);
 
@@ -41,7 +43,8 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Watches objects of some `kinds`, such as `service,task`. With a `service`, only that one and its tasks count.
+    /// Watches objects of some `kinds`, such as `service,task`. With a `service`, only that one and
+    /// its tasks count.
     pub(crate) async fn watch(client: &Client, kinds: &str, service: Option<&str>) -> Self {
         let query = WatchQuery {
             kinds: Some(kinds.to_owned()),
@@ -96,7 +99,8 @@ pub(crate) async fn wait_until<T>(
     }
 }
 
-/// Repeats a request while its error [`is_retryable`], for up to 30 s. The request must be safe to repeat.
+/// Repeats a request while its error [`is_retryable`], for up to 30 s. The request must be safe to
+/// repeat.
 pub(crate) async fn retry<T>(
     client: &Client,
     request: impl AsyncFnMut() -> Result<T>,
@@ -122,8 +126,8 @@ pub(crate) async fn retry_for<T>(
     }
 }
 
-/// Calls `follow`, which reads a stream to its end, and again each time the stream ends because its manager is lost. It
-/// gives up if no manager answers for 30 s.
+/// Calls `follow`, which reads a stream to its end, and again each time the stream ends because its
+/// manager is lost. It gives up if no manager answers for 30 s.
 pub(crate) async fn resuming(
     client: &Client,
     mut follow: impl AsyncFnMut() -> Result<()>,
@@ -152,8 +156,8 @@ pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = Result
     timeout(limit, work).await.unwrap_or_else(late)
 }
 
-/// Adds to the error of a command that has lost its daemon for good that the change goes on without it. `command` shows
-/// how that ends.
+/// Adds to the error of a command that has lost its daemon for good that the change goes on without
+/// it. `command` shows how that ends.
 pub(crate) fn goes_on(error: CliError, command: &str) -> CliError {
     if !is_retryable(&error, true) {
         return error;
@@ -163,8 +167,8 @@ pub(crate) fn goes_on(error: CliError, command: &str) -> CliError {
 
 /// Whether the same request may succeed later: the leader is changing, or the daemon is restarting.
 ///
-/// A connection that fails counts only if the daemon `has_answered` before. Otherwise the address or the login is
-/// probably wrong, and the user should hear that at once.
+/// A connection that fails counts only if the daemon `has_answered` before. Otherwise the address
+/// or the login is probably wrong, and the user should hear that at once.
 pub(crate) const fn is_retryable(error: &CliError, has_answered: bool) -> bool {
     match error {
         CliError::Connect { .. }

@@ -1,7 +1,8 @@
-//! Opens the ports of the cluster in the host's firewall for `install`, and closes them for `uninstall`.
+//! Opens the ports of the cluster in the host's firewall for `install`, and closes them for
+//! `uninstall`.
 //!
-//! The rules are made with the firewall's own means, so its administrator sees them and can narrow them. All are marked
-//! with the name `shoal`, and no other rule is ever removed.
+//! The rules are made with the firewall's own means, so its administrator sees them and can narrow
+//! them. All are marked with the name `shoal`, and no other rule is ever removed.
 
 use shoal_atomic_file::Durability;
 use shoal_client::server::{CliError, Result};
@@ -54,7 +55,8 @@ impl fmt::Display for Step {
     }
 }
 
-/// The steps that open the ports. There are none if they are open, or if the firewall has no file that would keep them.
+/// The steps that open the ports. There are none if they are open, or if the firewall has no file
+/// that would keep them.
 pub(crate) fn plan_install() -> Result<Vec<Step>> {
     let firewall = read()?;
     let mut closing = Vec::new();
@@ -121,7 +123,8 @@ pub(crate) fn plan_uninstall() -> Result<Vec<Step>> {
     Ok(steps)
 }
 
-/// Adds the rule to the file and to the kernel. Loading the file again would flush the tables of other programs.
+/// Adds the rule to the file and to the kernel. Loading the file again would flush the tables of
+/// other programs.
 fn open_in_nftables(chain: &ChainName, earlier: &[Step]) -> Vec<Step> {
     let rule = format!("insert rule {chain} udp dport {{ {} }} accept {NFT_COMMENT}", ports(", "));
     let planned = earlier.iter().rev().find_map(|step| match step {
@@ -198,7 +201,8 @@ fn output(words: &[impl AsRef<str>]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Replaces a file in one step, since half of a firewall's file would not load. Its mode and a link to it stay.
+/// Replaces a file in one step, since half of a firewall's file would not load. Its mode and a link
+/// to it stay.
 fn write(path: &Path, text: &str) -> Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());

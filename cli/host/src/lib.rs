@@ -1,15 +1,17 @@
-//! The commands that work on the Linux machine that runs them. The client, which also runs on macOS, only parses them.
+//! The commands that work on the Linux machine that runs them. The client, which also runs on
+//! macOS, only parses them.
 //!
 //! # Modules
 //!
-//! * `install` sets up this machine and removes Shoal from it, and `firewall` opens the cluster's ports for it. They keep
-//!   no state of their own. See docs/reference/machines.md.
+//! * `install` sets up this machine and removes Shoal from it, and `firewall` opens the cluster's
+//!   ports for it. They keep no state of their own. See docs/reference/machines.md.
 //! * `doctor` checks this machine without changing it. See docs/reference/doctor.md.
 //! * `playground` has the commands of `shoal playground`.
 //!
 //! # What it never does
 //!
-//! It asks no daemon. It depends on neither the engine nor the manager, so a change in them does not compile it again.
+//! It asks no daemon. It depends on neither the engine nor the manager, so a change in them does
+//! not compile it again.
 //!
 //! # Invariants
 //!
@@ -26,7 +28,8 @@ pub use doctor::setup::DaemonSetup;
 use shoal_client::server::{HostCommand, run_to_end};
 use std::process::ExitCode;
 
-/// Runs `command`. It must be called before any thread exists. `read_setup` says what the daemon would find.
+/// Runs `command`. It must be called before any thread exists. `read_setup` says what the daemon
+/// would find.
 pub fn run(command: HostCommand, read_setup: fn() -> DaemonSetup) -> ExitCode {
     match command {
         HostCommand::Install { args, grammar } => install::install(&args, *grammar)

@@ -168,7 +168,8 @@ async fn up(
     Ok(())
 }
 
-/// Commands to try. They name this program as it was called: after `cargo run` it is not on the `PATH`.
+/// Commands to try. They name this program as it was called: after `cargo run` it is not on the
+/// `PATH`.
 fn next_steps(dir: &Path, is_up: bool) -> Result<String> {
     let quoted = |word: &str| shlex::try_quote(word).unwrap_or_default().into_owned();
     let program = quoted(&std::env::args_os().next().unwrap_or_default().to_string_lossy());
@@ -246,7 +247,8 @@ async fn cable(dir: &Path, name: &str, connected: bool) -> Result<()> {
     print(&format!("{name}\n"))
 }
 
-/// The demo's web server, which responds with its container's identity. Exits at once when signalled.
+/// The demo's web server, which responds with its container's identity. Exits at once when
+/// signalled.
 async fn web(port: u16) -> std::io::Result<()> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::TcpListener::bind(("0.0.0.0", port)).await?;
@@ -274,7 +276,8 @@ async fn web(port: u16) -> std::io::Result<()> {
 /// Longest wait for one answer.
 const FETCH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Sends `times` requests to the demo's web server, each on its own connection; stops at the first failure.
+/// Sends `times` requests to the demo's web server, each on its own connection; stops at the first
+/// failure.
 async fn fetch(times: u32, address: &str, site: Option<(String, String)>) -> Result<()> {
     for _ in 0..times {
         let answer = tokio::time::timeout(FETCH_TIMEOUT, fetch_one(address, site.as_ref())).await;

@@ -1,4 +1,5 @@
-//! The client alone, without the daemon. This is the `shoal` of a Mac, and the tests run the same code on Linux.
+//! The client alone, without the daemon. This is the `shoal` of a Mac, and the tests run the same
+//! code on Linux.
 
 use shoal_client::PageFiles;
 use std::process::ExitCode;

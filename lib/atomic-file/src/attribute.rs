@@ -1,9 +1,11 @@
-//! The one extended attribute that a state file has. Only Linux runs a daemon, so other systems keep none.
+//! The one extended attribute that a state file has. Only Linux runs a daemon, so other systems
+//! keep none.
 
 use std::fs::File;
 use std::io;
 
-/// The largest value. ext4 keeps all attributes of a file in one block of 4 KiB, and a security module may need some of it.
+/// The largest value. ext4 keeps all attributes of a file in one block of 4 KiB, and a security
+/// module may need some of it.
 pub(crate) const VALUE_BYTES_MAX: usize = 3_584;
 
 #[cfg(target_os = "linux")]

@@ -12,7 +12,8 @@ pub enum Durability {
     Synced,
     /// Survives the process, not the machine: for data that a reboot makes worthless anyway.
     Cached,
-    /// Like `Cached`, for a file that is deleted soon and should never reach the disk. A power cut may leave it empty.
+    /// Like `Cached`, for a file that is deleted soon and should never reach the disk. A power cut
+    /// may leave it empty.
     Volatile,
 }
 
@@ -101,8 +102,8 @@ impl<'a> Staged<'a> {
     }
 }
 
-/// Whether the two files have changed places. ext4 and btrfs write a file out when it is renamed over another, but not
-/// when the two are exchanged.
+/// Whether the two files have changed places. ext4 and btrfs write a file out when it is renamed
+/// over another, but not when the two are exchanged.
 #[cfg(target_os = "linux")]
 fn exchange(one: &Path, other: &Path) -> bool {
     use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};

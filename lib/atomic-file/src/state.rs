@@ -1,13 +1,16 @@
-//! The one way to write and read a file of a node's own state, so that no reader ever gets damaged content.
+//! The one way to write and read a file of a node's own state, so that no reader ever gets damaged
+//! content.
 //!
-//! The checksum is in an extended attribute, and not in the content. Every format therefore stays as it is, and older
-//! versions read it. Those replace a file by a new one, which has no attribute, so a checksum can't outlive its
-//! content. A file without a checksum is read as it is. That also holds on a file system without such attributes.
+//! The checksum is in an extended attribute, and not in the content. Every format therefore stays
+//! as it is, and older versions read it. Those replace a file by a new one, which has no attribute,
+//! so a checksum can't outlive its content. A file without a checksum is read as it is. That also
+//! holds on a file system without such attributes.
 //!
 //! Two kinds of copies let a reader repair damage:
 //!
-//! * A small file that is [`Durability::Synced`] has a copy of its content in the attribute. No copy of a key is left when
-//!   its file is removed. Other files have none, because the copy takes a block of the disk and time to write.
+//! * A small file that is [`Durability::Synced`] has a copy of its content in the attribute. No
+//!   copy of a key is left when its file is removed. Other files have none, because the copy takes
+//!   a block of the disk and time to write.
 //! * [`write_with_spare`] keeps a second file, which also replaces one that has gone missing.
 
 use crate::attribute::{self, VALUE_BYTES_MAX};
@@ -19,7 +22,8 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-/// The attribute is one of these two bytes, then the checksum, and then perhaps a copy of the content.
+/// The attribute is one of these two bytes, then the checksum, and then perhaps a copy of the
+/// content.
 const SYNCED: u8 = 1;
 const UNSYNCED: u8 = 2;
 
@@ -62,7 +66,8 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(open(path)?.bytes)
 }
 
-/// Reads a state file that is seldom rewritten. If it has no checksum, it gets one once `parser` has accepted it.
+/// Reads a state file that is seldom rewritten. If it has no checksum, it gets one once `parser`
+/// has accepted it.
 ///
 /// # Errors
 /// As [`read`]. The inner result is that of `parser`.
@@ -78,14 +83,16 @@ pub fn parse<T, E>(
     Ok(parsed)
 }
 
-/// Like [`write()`], and keeps the same content at [`spare_path`]. It is for a record that nothing else could replace.
+/// Like [`write()`], and keeps the same content at [`spare_path`]. It is for a record that nothing
+/// else could replace.
 ///
 /// # Errors
 /// As [`write()`]. A spare that can't be written is no error.
 pub fn write_with_spare(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
     let finish = |file: &File| protect(file, bytes, durability, &[]);
     let staged = Staged::write_with(path, bytes, PRIVATE, durability, &finish)?;
-    // After a crash between the two steps, the spare must neither be older than the file nor be there without it.
+    // After a crash between the two steps, the spare must neither be older than the file nor be
+    // there without it.
     if path.exists() {
         write_spare(path, bytes);
         staged.commit()
@@ -94,8 +101,9 @@ pub fn write_with_spare(path: &Path, bytes: &[u8], durability: Durability) -> io
     }
 }
 
-/// Like [`parse`], for a file of [`write_with_spare`]. The file is restored from its spare if it is damaged or missing.
-/// Otherwise the spare is renewed if it differs, as it does after an older version has run. Nobody else may be writing.
+/// Like [`parse`], for a file of [`write_with_spare`]. The file is restored from its spare if it is
+/// damaged or missing. Otherwise the spare is renewed if it differs, as it does after an older
+/// version has run. Nobody else may be writing.
 ///
 /// # Errors
 /// As [`parse`], if the spare can't be used either.
@@ -142,8 +150,8 @@ pub fn has_checksum(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| attribute::get(&file).is_some())
 }
 
-/// The files that this process has found damaged, whether or not it could repair them. What a power cut can explain is
-/// left out.
+/// The files that this process has found damaged, whether or not it could repair them. What a power
+/// cut can explain is left out.
 pub fn damaged() -> Vec<PathBuf> {
     DAMAGED.lock().iter().cloned().collect()
 }
@@ -219,7 +227,8 @@ fn repair(path: &Path, damaged: &File, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// A file without a checksum is better than no file, so neither a full disk nor a lack of attributes is an error.
+/// A file without a checksum is better than no file, so neither a full disk nor a lack of
+/// attributes is an error.
 fn protect(file: &File, bytes: &[u8], durability: Durability, copy: &[u8]) {
     let kind = if durability == Durability::Synced { SYNCED } else { UNSYNCED };
     let [a, b, c, d] = checksum(bytes).to_le_bytes();

@@ -1,9 +1,10 @@
 //! The pauses between the attempts of a retry loop: exponential backoff with jitter.
 //!
-//! This crate only computes durations. The caller sleeps, so it works with any clock and inside a `select!`.
+//! This crate only computes durations. The caller sleeps, so it works with any clock and inside a
+//! `select!`.
 //!
-//! The library `backon` does not fit: its jitter makes a pause longer than the stated maximum, and its pauses can't be
-//! reset after a success.
+//! The library `backon` does not fit: its jitter makes a pause longer than the stated maximum, and
+//! its pauses can't be reset after a success.
 
 #![forbid(unsafe_code)]
 
@@ -12,8 +13,8 @@ use std::time::Duration;
 
 /// Pauses that double with each failure, from a first one up to a maximum.
 ///
-/// Jitter shortens each pause by up to half, so that nodes which failed together don't retry together. It never makes
-/// a pause longer.
+/// Jitter shortens each pause by up to half, so that nodes which failed together don't retry
+/// together. It never makes a pause longer.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     first: Duration,
@@ -28,7 +29,8 @@ impl Backoff {
         Self { first, max, has_jitter: true, failures: 0 }
     }
 
-    /// Keeps the pauses exact. A loop that gives up after a number of attempts would give up earlier with jitter.
+    /// Keeps the pauses exact. A loop that gives up after a number of attempts would give up
+    /// earlier with jitter.
     #[must_use]
     pub const fn without_jitter(self) -> Self {
         Self { has_jitter: false, ..self }
@@ -46,7 +48,8 @@ impl Backoff {
         self.failures = 0;
     }
 
-    /// The pause after this many failures in a row, for a caller that counts them itself. Zero counts as one.
+    /// The pause after this many failures in a row, for a caller that counts them itself. Zero
+    /// counts as one.
     #[must_use = "the caller has to sleep"]
     pub fn pause_after(&self, failures: u32) -> Duration {
         let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
@@ -57,8 +60,8 @@ impl Backoff {
 
 /// A number from 0 to 1.
 ///
-/// It comes from the keys of the standard library's hash maps, which differ with each call. The simulation controls
-/// those keys, so a seed still repeats its run.
+/// It comes from the keys of the standard library's hash maps, which differ with each call. The
+/// simulation controls those keys, so a seed still repeats its run.
 fn random_fraction() -> f64 {
     let bits = RandomState::new().hash_one(()) as u32;
     f64::from(bits) / f64::from(u32::MAX)

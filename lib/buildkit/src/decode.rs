@@ -1,12 +1,13 @@
 //! Decodes a message with a bound on its fields.
 //!
-//! prost builds the whole message at once. An empty nested message takes two bytes on the wire and up to several hundred
-//! in memory, so a bound on the bytes is not enough.
+//! prost builds the whole message at once. An empty nested message takes two bytes on the wire and
+//! up to several hundred in memory, so a bound on the bytes is not enough.
 
 use bytes::{Buf, Bytes};
 use prost::Message;
 
-/// prost reads two or three times for each field, so this allows more than 65,536 of them, on all levels together.
+/// prost reads two or three times for each field, so this allows more than 65,536 of them, on all
+/// levels together.
 const READS_MAX: usize = 1 << 18;
 
 /// The bytes are not a valid message.
@@ -20,7 +21,8 @@ pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Malformed> {
     M::decode(&mut input).ok().filter(|_| input.reads_left > 0).ok_or(Malformed)
 }
 
-/// Once its reads are used up, the rest of this buffer consists of bytes that can't start a field, so decoding fails.
+/// Once its reads are used up, the rest of this buffer consists of bytes that can't start a field,
+/// so decoding fails.
 struct Metered {
     bytes: Bytes,
     reads_left: usize,

@@ -1,5 +1,6 @@
-//! BuildKit's way to move a directory: the sender lists its files, and the receiver asks for contents by their positions in
-//! that list. Everything here blocks. Received data only goes to a [`Sink`], never to a path.
+//! BuildKit's way to move a directory: the sender lists its files, and the receiver asks for
+//! contents by their positions in that list. Everything here blocks. Received data only goes to a
+//! [`Sink`], never to a path.
 
 use crate::decode::decode;
 use crate::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
@@ -126,7 +127,8 @@ struct Contents {
 #[derive(Default)]
 struct RequestedFile {
     waiting: bytes::BytesMut,
-    /// Bytes that are still to come. If the file has grown since it was listed, the extra bytes are left out.
+    /// Bytes that are still to come. If the file has grown since it was listed, the extra bytes are
+    /// left out.
     room: u64,
     ended: bool,
 }
@@ -165,7 +167,8 @@ impl Read for Content<'_> {
     }
 }
 
-/// Roots, each with the name of its directory in an output, sorted. A lone one may have an empty name.
+/// Roots, each with the name of its directory in an output, sorted. A lone one may have an empty
+/// name.
 pub type Trees = Vec<(String, Root)>;
 
 /// Passes all files of `trees` to `sink`.
@@ -264,7 +267,8 @@ mod tests {
     use crate::grpc::{Call, Channel, Handler, serve};
     use std::sync::Arc;
 
-    /// Receives from a sender that lists files of these sizes, and then sends these pieces without being asked.
+    /// Receives from a sender that lists files of these sizes, and then sends these pieces without
+    /// being asked.
     async fn received(sizes: &'static [u64], pieces: &'static [(u32, &str)]) -> String {
         let sender = move |mut call: Call| async move {
             for (id, size) in sizes.iter().enumerate() {

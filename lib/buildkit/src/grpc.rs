@@ -1,4 +1,5 @@
-//! gRPC over HTTP/2, as a server and as a client. Messages are bounded, and a sender waits for its receiver.
+//! gRPC over HTTP/2, as a server and as a client. Messages are bounded, and a sender waits for its
+//! receiver.
 
 use crate::decode::{Malformed, decode};
 use crate::proto::control::BytesMessage;
@@ -26,7 +27,8 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const CALLS_MAX: u32 = 4096;
 const CALL_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// h2 charges each unread small frame up to 256 bytes. A client asks for every file of an export in one such frame.
+/// h2 charges each unread small frame up to 256 bytes. A client asks for every file of an export in
+/// one such frame.
 const SMALL_FRAMES_BUDGET: usize = 256 << 20;
 const PREFIX_BYTES: usize = 5;
 /// The most bytes of a stream in one message.
@@ -175,7 +177,8 @@ impl Outgoing {
     }
 }
 
-/// Sends what the channel brings until it is closed. It fails as soon as the other side gives up the call.
+/// Sends what the channel brings until it is closed. It fails as soon as the other side gives up
+/// the call.
 async fn pump(stream: &mut SendStream<Bytes>, mut messages: mpsc::Receiver<Bytes>) -> Result<()> {
     loop {
         let next = tokio::select! {
@@ -271,7 +274,8 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>> {
     Ok(Some(bytes))
 }
 
-/// Joins a connection to a call whose messages are `BytesMessage`s, until the other side of the call has finished.
+/// Joins a connection to a call whose messages are `BytesMessage`s, until the other side of the
+/// call has finished.
 pub async fn bridge(
     connection: Box<dyn Connection>,
     output: Outgoing,
@@ -306,7 +310,8 @@ pub struct Call {
     pub headers: HeaderMap,
     pub input: Incoming,
     pub output: Outgoing,
-    /// The caller has given up, or the server stops. A handler is never dropped, so that it can clean up.
+    /// The caller has given up, or the server stops. A handler is never dropped, so that it can
+    /// clean up.
     pub cancel: CancellationToken,
 }
 
@@ -412,8 +417,8 @@ impl Channel {
     /// Makes a call with one request message and one response message.
     pub async fn ask<M: Message + Default>(&self, path: &str, request: impl Message) -> Result<M> {
         let (output, mut input) = self.call(path, &[]).await?;
-        // The other side may refuse the call before it reads the request. Its status then explains more than a failure to
-        // send.
+        // The other side may refuse the call before it reads the request. Its status then explains
+        // more than a failure to send.
         drop(output.send(request).await);
         drop(output);
         let answer = input.one().await?;

@@ -1,4 +1,5 @@
-//! OCI layouts in directories of the client: the daemon's end of containerd's service `Content`, as far as builds use it.
+//! OCI layouts in directories of the client: the daemon's end of containerd's service `Content`, as
+//! far as builds use it.
 
 use crate::grpc::{Channel, Result, Status, code};
 use crate::names::{LAYOUT_HEADER, PIECE_BYTES, READ_BLOB, TOP, WRITE_BLOB, random_id};

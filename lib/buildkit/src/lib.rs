@@ -1,8 +1,8 @@
-//! The parts of BuildKit's protocols that both the client and the daemon speak: gRPC, its messages, the transfer of
-//! directories and OCI layouts, and the client's end of a session.
+//! The parts of BuildKit's protocols that both the client and the daemon speak: gRPC, its messages,
+//! the transfer of directories and OCI layouts, and the client's end of a session.
 //!
-//! The other side is treated as hostile, so every decoder bounds the fields that it reads. The services that buildx
-//! calls are in `shoal-build`, beside the builder.
+//! The other side is treated as hostile, so every decoder bounds the fields that it reads. The
+//! services that buildx calls are in `shoal-build`, beside the builder.
 #![forbid(unsafe_code)]
 
 mod decode;

@@ -15,7 +15,8 @@ pub fn timestamp(time: shoal_model::Timestamp) -> Timestamp {
     Timestamp { seconds: time.0.div_euclid(NANOS), nanos: time.0.rem_euclid(NANOS) as i32 }
 }
 
-/// fsutil's messages. The generated ones have `String` for paths, and would refuse a file whose name is not UTF-8.
+/// fsutil's messages. The generated ones have `String` for paths, and would refuse a file whose
+/// name is not UTF-8.
 pub mod files {
     pub use bollard_buildkit_proto::fsutil::types::packet::PacketType;
     use bytes::Bytes;
@@ -151,7 +152,8 @@ pub mod policy {
     /// The client's verdict.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Decision {
-        /// A [`PolicyAction`]. It has no getter, since that would turn an unknown action into `Allow`.
+        /// A [`PolicyAction`]. It has no getter, since that would turn an unknown action into
+        /// `Allow`.
         #[prost(int32, tag = "1")]
         pub action: i32,
         #[prost(message, repeated, tag = "2")]

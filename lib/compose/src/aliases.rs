@@ -13,8 +13,8 @@ type Names<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
 /// The aliases, each with the key of its network, by the key of their service.
 pub(crate) type Aliases<'a> = BTreeMap<&'a str, Vec<(&'a str, &'a str)>>;
 
-/// An alias is seen by a whole network. So it must not be a name of another service there, or clients would reach
-/// both in turn.
+/// An alias is seen by a whole network. So it must not be a name of another service there, or
+/// clients would reach both in turn.
 pub(crate) fn of_services<'a>(services: &[(&'a str, &'a Node)]) -> Aliases<'a> {
     let networks = services.iter().map(|(key, node)| (*key, networks_of(node))).collect();
     let mut all = Assigned { networks, names: Names::new(), aliases: Aliases::new() };

@@ -53,7 +53,8 @@ pub(crate) fn container(service: &mut Fields<'_>, files: &Files<'_>) -> Containe
     }
 }
 
-/// An empty entrypoint clears that of the image. The API can only replace it, so the `command` takes its place.
+/// An empty entrypoint clears that of the image. The API can only replace it, so the `command`
+/// takes its place.
 fn entrypoint(node: &Node, command: &mut Vec<String>) -> Result<Vec<String>> {
     let words = read::words(node)?;
     if !words.is_empty() && words != [""] {
@@ -72,8 +73,8 @@ fn environment(node: &Node) -> Result<Vec<String>> {
         if value.is_null() {
             all.insert(name.to_owned());
         } else if let Some(text) = value.reported(value.text()) {
-            // Compose has no placeholders of its own. A template in its files is therefore meant for another program, and
-            // is escaped.
+            // Compose has no placeholders of its own. A template in its files is therefore meant
+            // for another program, and is escaped.
             let escaped = template::escape_foreign(text);
             if escaped.is_some() {
                 value.warn("it is not a valid template, and is passed on as it is written");
@@ -110,7 +111,8 @@ fn health_test(node: &Node) -> Result<Vec<String>> {
     }
 }
 
-/// `HOST=IP` or `HOST:IP` becomes `IP HOST`. As in Swarm, one without an address is left out by the daemon.
+/// `HOST=IP` or `HOST:IP` becomes `IP HOST`. As in Swarm, one without an address is left out by the
+/// daemon.
 fn host(node: &Node) -> Result<String> {
     let parts = node.text()?.split_once(['=', ':']);
     let parts = parts.map(|(host, address)| (host, address.trim_matches(['[', ']'])));
@@ -149,7 +151,8 @@ fn capabilities(nodes: &[Node]) -> BTreeSet<String> {
     if all.contains("ALL") { ["ALL".to_owned()].into() } else { all }
 }
 
-/// Applies an item of `security_opt`. One that is unknown is an error, since it may have been meant to protect.
+/// Applies an item of `security_opt`. One that is unknown is an error, since it may have been meant
+/// to protect.
 fn secure(privileges: &mut Privileges, node: &Node, files: &Files<'_>) -> Result<()> {
     let text = node.text()?;
     let option = match text.split_once(['=', ':']).unwrap_or((text, "")) {
@@ -182,7 +185,8 @@ fn secure(privileges: &mut Privileges, node: &Node, files: &Files<'_>) -> Result
     privileges.apply_option(&option).ok_or_else(|| node.expected(&format!("{known}{}", hint())))
 }
 
-/// An item of `devices`, as a value of `--device`. `None` for a malformed one, which Swarm ignores too.
+/// An item of `devices`, as a value of `--device`. `None` for a malformed one, which Swarm ignores
+/// too.
 pub(crate) fn device(node: &Node) -> Result<Option<String>> {
     let text = match node.as_text() {
         Some(text) => text.to_owned(),

@@ -1,5 +1,5 @@
-//! From the merged files to a stack. The specs are those that `docker stack deploy` makes of the same file, so that
-//! either client can take over from the other without replacing a task.
+//! From the merged files to a stack. The specs are those that `docker stack deploy` makes of the
+//! same file, so that either client can take over from the other without replacing a task.
 
 use crate::aliases::{self, Aliases};
 use crate::error::{Error, Result};
@@ -46,12 +46,13 @@ const REFUSED: &[(&str, &str)] = &[
     ("provider", "there are no plugins: run the service from an image"),
 ];
 
-/// The keys of a service that are read elsewhere, or that don't concern a deployment: all ports are open within a
-/// network, and `attach` and `develop` are for `compose up` and `compose watch`.
+/// The keys of a service that are read elsewhere, or that don't concern a deployment: all ports are
+/// open within a network, and `attach` and `develop` are for `compose up` and `compose watch`.
 const NOT_READ_HERE: &str =
     "container_name links env_file label_file extends profiles expose attach develop";
 
-/// The stack `name`. Without `with_data`, the data of secrets and configs is not read, and is left out.
+/// The stack `name`. Without `with_data`, the data of secrets and configs is not read, and is left
+/// out.
 ///
 /// # Errors
 /// All that is wrong with the files, each on a line that begins with `FILE:LINE`.
@@ -186,7 +187,8 @@ impl Context<'_> {
         Ok(Service { name, place: node.place(), spec, dependencies, build, pull })
     }
 
-    /// Adds those of `x-routes` to the routes of the label. A secret or a config of the stack is named by its key.
+    /// Adds those of `x-routes` to the routes of the label. A secret or a config of the stack is
+    /// named by its key.
     fn add_routes(&self, all: &mut Vec<Route>, service: &mut Fields<'_>) {
         all.extend(routes::routes(service.items("x-routes")));
         for name in all.iter_mut().filter_map(|route| route.basic_auth.as_mut()) {
@@ -203,7 +205,8 @@ impl Context<'_> {
         }
     }
 
-    /// Adds those of `x-secret-env` to the variables of the label. A secret of the stack is named by its key.
+    /// Adds those of `x-secret-env` to the variables of the label. A secret of the stack is named
+    /// by its key.
     fn add_secret_variables(&self, spec: &mut ServiceSpec, service: &mut Fields<'_>) {
         let all = &mut spec.shoal.secret_env;
         for name in all.values_mut() {
@@ -219,7 +222,8 @@ impl Context<'_> {
         }
     }
 
-    /// Adds the settings of the volumes that a service mounts. A secret of the stack is named by its key.
+    /// Adds the settings of the volumes that a service mounts. A secret of the stack is named by
+    /// its key.
     fn add_volume_policies(&self, spec: &mut ServiceSpec) {
         let mounts = &spec.task_template.container_spec.mounts;
         let mounted: BTreeSet<_> = mounts.iter().map(|mount| mount.source.as_str()).collect();
@@ -297,7 +301,8 @@ impl Context<'_> {
         Ok(Some(Dependency { service: self.stack.service(key), condition, required, restart }))
     }
 
-    /// The secrets or configs of the stack. Those that only builds and disabled services use stay out of the cluster.
+    /// The secrets or configs of the stack. Those that only builds and disabled services use stay
+    /// out of the cluster.
     fn files(&self, kind: SecretKind) -> Vec<Secret> {
         let enabled = self.project.root.get("services").map(Node::children).unwrap_or_default();
         let builds = enabled.iter().filter_map(|service| service.get("build"));
@@ -409,7 +414,8 @@ fn pull(node: &Node, has_build: bool) -> Result<Pull> {
     }
 }
 
-/// Puts each service after those that it depends on. Swarm has no order, so a cycle is cut and not refused.
+/// Puts each service after those that it depends on. Swarm has no order, so a cycle is cut and not
+/// refused.
 fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
     let mut ordered = Vec::new();
     while !left.is_empty() {
@@ -419,8 +425,8 @@ fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
             service.dependencies.iter().find_map(|on| waiting.get(&on.service).copied())
         };
         if left.iter().all(|(_, it)| awaited(it).is_some()) {
-            // Every remaining service waits for another. After as many steps as there are services, the walk must be
-            // inside a cycle.
+            // Every remaining service waits for another. After as many steps as there are services,
+            // the walk must be inside a cycle.
             let at = (0..left.len()).fold(0, |at, _| awaited(&left[at].1).unwrap_or(at));
             let (node, service) = &mut left[at];
             node.get("depends_on")
@@ -430,8 +436,8 @@ fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
         }
         let mut ready: Vec<_>;
         (ready, left) = left.into_iter().partition(|(_, it)| awaited(it).is_none());
-        // Services with an affinity come last. One that must be apart from another could otherwise take all nodes before
-        // the other has any.
+        // Services with an affinity come last. One that must be apart from another could otherwise
+        // take all nodes before the other has any.
         ready.sort_by_key(|(_, it)| it.spec.shoal.near.len() + it.spec.shoal.apart.len() > 0);
         ordered.extend(ready.into_iter().map(|(_, service)| service));
     }

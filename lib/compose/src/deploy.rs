@@ -39,7 +39,8 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
     hardware
         .devices
         .extend(each(service.items("devices"), container::device).into_iter().flatten());
-    // As with cron, a run that fails is not repeated before its next time, unless the file asks for that.
+    // As with cron, a run that fails is not repeated before its next time, unless the file asks for
+    // that.
     let never = || RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
     let restart = service.read("restart", restart).or_else(|| schedule.is_some().then(never));
     let placement = Placement {

@@ -9,7 +9,8 @@ pub enum Error {
     /// One problem on each line. A line begins with `FILE:LINE` if the problem has a place.
     #[error("{0}")]
     Invalid(String),
-    /// A value is wrong, and the report has its error already. Public functions return that report instead.
+    /// A value is wrong, and the report has its error already. Public functions return that report
+    /// instead.
     #[error("the files have errors")]
     Reported,
 }

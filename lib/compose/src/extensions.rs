@@ -1,7 +1,8 @@
-//! The keys that begin with `x-`. Any such key is valid, so one that was meant for Shoal would be dropped without a word.
+//! The keys that begin with `x-`. Any such key is valid, so one that was meant for Shoal would be
+//! dropped without a word.
 //!
-//! A key gets a warning if it is one of Shoal's in the wrong place, a misspelling of one, or a guess at one. All others
-//! are the user's own.
+//! A key gets a warning if it is one of Shoal's in the wrong place, a misspelling of one, or a
+//! guess at one. All others are the user's own.
 
 use crate::node::Node;
 
@@ -27,7 +28,8 @@ const EXTENSIONS: [(&str, &[&str]); 2] = [
     ("volume", &["x-backup", "x-copies", "x-one-writer", "x-snapshots", "x-shared"]),
 ];
 
-/// Words that show what a key was meant for, each row with the way to say it. The first row with one of a key's words counts.
+/// Words that show what a key was meant for, each row with the way to say it. The first row with
+/// one of a key's words counts.
 const GUESSES: [(&str, &str); 19] = [
     ("backup restic", "backups are `x-backup`, under a volume"),
     (
@@ -86,7 +88,8 @@ const GUESSES: [(&str, &str); 19] = [
     ("shoal", "Shoal's keys have no prefix but `x-`, such as `x-routes` and `x-schedule`"),
 ];
 
-/// The mappings of a service that take any key, so that one of Shoal's that is indented too far becomes an entry.
+/// The mappings of a service that take any key, so that one of Shoal's that is indented too far
+/// becomes an entry.
 const OPEN_MAPPINGS: [&[&str]; 5] = [
     &["environment"],
     &["labels"],
@@ -100,7 +103,8 @@ pub(crate) fn is_users_own(key: &str) -> bool {
     key.starts_with("x-") && !EXTENSIONS.iter().any(|(_, keys)| keys.contains(&key))
 }
 
-/// Warns of a key that nobody has read, if it was probably meant for Shoal. `known` has the keys of its mapping.
+/// Warns of a key that nobody has read, if it was probably meant for Shoal. `known` has the keys of
+/// its mapping.
 pub(crate) fn warn_if_mistaken(key: &str, node: &Node, known: &[&str]) {
     let place = Node { key: key.into(), ..node.with_text("") };
     let mut beside = known.iter().filter(|own| own.starts_with("x-"));
@@ -141,7 +145,8 @@ fn misplaced(key: &str) -> Option<String> {
 }
 
 fn is_close(key: &str, own: &str) -> bool {
-    // A short key may differ by only one letter, or a user's own `x-notes` would be taken for a misspelt `x-routes`.
+    // A short key may differ by only one letter, or a user's own `x-notes` would be taken for a
+    // misspelt `x-routes`.
     let slips_max = if key.len() <= "x-routes".len() { 1 } else { 2 };
     key.starts_with("x-")
         && own.len().abs_diff(key.len()) <= slips_max

@@ -99,7 +99,8 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Like [`Self::done`], for the top of a file. A key there often holds an anchor, and is named after its use.
+    /// Like [`Self::done`], for the top of a file. A key there often holds an anchor, and is named
+    /// after its use.
     pub(crate) fn done_at_top(mut self) {
         for (key, node) in self.left.iter().filter(|(_, node)| !node.has_anchor()) {
             extensions::warn_if_misplaced(key, node);

@@ -1,15 +1,18 @@
-//! Go's YAML reader ignores indentation inside brackets and quotes, which YAML itself does not. Files are tested with
-//! that reader, so one that is not valid gets a second try with those lines indented.
+//! Go's YAML reader ignores indentation inside brackets and quotes, which YAML itself does not.
+//! Files are tested with that reader, so one that is not valid gets a second try with those lines
+//! indented.
 
 /// A deeper value is not repaired, so that a file can't grow much.
 const MARGIN_MAX: usize = 64;
 
-/// `text` with the same lines and values, and every line that continues a bracket or a quote deeper than its key.
+/// `text` with the same lines and values, and every line that continues a bracket or a quote deeper
+/// than its key.
 pub(crate) fn indented(text: &str) -> String {
     let mut out = String::new();
     let mut flow = Flow::default();
     let mut margin = 0;
-    // Lines deeper than this column continue a block scalar or a plain one, where brackets and quotes mean nothing.
+    // Lines deeper than this column continue a block scalar or a plain one, where brackets and
+    // quotes mean nothing.
     let mut scalar_column = None;
     for line in text.split_inclusive('\n') {
         let content = line.trim_start_matches([' ', '\t']);
@@ -36,7 +39,8 @@ pub(crate) fn indented(text: &str) -> String {
     out
 }
 
-/// The column of the key or dash that the line's value belongs to, and that value, up to the end of the line.
+/// The column of the key or dash that the line's value belongs to, and that value, up to the end of
+/// the line.
 pub(crate) fn value_of(line: &str) -> (usize, &str) {
     let column_of = |rest: &str| line.len() - rest.len();
     let mut rest = line.trim_start();

@@ -1,7 +1,8 @@
 //! Writes the resolved tree in the order, with the comments and in the words of the user's file.
 //!
-//! Two trees are compared. `written` is what the user's text means by itself, without variables or other files. `resolved`
-//! is what is deployed. Where they agree, the user's lines are copied. Elsewhere the resolved value takes their place.
+//! Two trees are compared. `written` is what the user's text means by itself, without variables or
+//! other files. `resolved` is what is deployed. Where they agree, the user's lines are copied.
+//! Elsewhere the resolved value takes their place.
 
 use crate::indent::{comment_of, value_of};
 use crate::node::{Body, Node};
@@ -37,7 +38,8 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// No line of the section `secrets` is ever copied, because its comments may hold old passwords.
+    /// No line of the section `secrets` is ever copied, because its comments may hold old
+    /// passwords.
     fn top_level(&mut self, top: &Outline<'a>, written: &Node, resolved: &Node) {
         let keys = keys_by_line(written);
         let key_of = |entry: &Entry<'_>| keys.get(&entry.lines.first).copied();
@@ -170,7 +172,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Whether the lines need no variable and no anchor that is gone, and all their comments may be kept.
+    /// Whether the lines need no variable and no anchor that is gone, and all their comments may be
+    /// kept.
     fn can_copy(&self, entry: &Entry<'a>) -> bool {
         let own: BTreeSet<_> = entry.names_after('&').into_iter().collect();
         let is_lost = |name: &str| {
@@ -208,7 +211,8 @@ impl<'a> Writer<'a> {
         self.fresh(column, node, comment_of(entry.head()));
     }
 
-    /// Writes a mapping or a list that has one entry, with the comment at the end of its first line.
+    /// Writes a mapping or a list that has one entry, with the comment at the end of its first
+    /// line.
     fn fresh(&mut self, column: usize, node: &Node, comment: Option<&str>) {
         let text = yaml::write_in_order(node, column);
         let (head, rest) = text.split_once('\n').unwrap_or((&text, ""));

@@ -1,13 +1,15 @@
-//! Converts files of the Compose Specification to the objects of a stack. See docs/reference/stacks.md.
+//! Converts files of the Compose Specification to the objects of a stack. See
+//! docs/reference/stacks.md.
 //!
-//! `load` merges all files into one tree, and `convert` makes specs from that tree. This crate does no I/O and knows
-//! nothing of the cluster: files and variables come in through [`Input`]. `stored` writes the file that is kept with a
-//! version, which never has the data of a secret.
+//! `load` merges all files into one tree, and `convert` makes specs from that tree. This crate does
+//! no I/O and knows nothing of the cluster: files and variables come in through [`Input`]. `stored`
+//! writes the file that is kept with a version, which never has the data of a secret.
 //!
-//! No key is dropped silently. A key that has no effect here gets a warning with its file and line, so that files which
-//! Docker runs also run here. It is an error only if the service would have less protection or different data without
-//! that key. One run reports all errors. A key that begins with `x-` is the user's own, unless `extensions` finds that it
-//! was probably meant for Shoal.
+//! No key is dropped silently. A key that has no effect here gets a warning with its file and line,
+//! so that files which Docker runs also run here. It is an error only if the service would have
+//! less protection or different data without that key. One run reports all errors. A key that
+//! begins with `x-` is the user's own, unless `extensions` finds that it was probably meant for
+//! Shoal.
 
 #![forbid(unsafe_code)]
 
@@ -54,8 +56,8 @@ pub use standalone::standalone;
 
 use std::path::Path;
 
-/// What `shoal stack config` prints for `/compose.yaml`, without variables from the environment, for the fuzzer. `read`
-/// is given the absolute path of each file.
+/// What `shoal stack config` prints for `/compose.yaml`, without variables from the environment,
+/// for the fuzzer. `read` is given the absolute path of each file.
 pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Result<String, Error> {
     let input = Input {
         dir: "/".into(),

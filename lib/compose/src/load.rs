@@ -32,8 +32,8 @@ pub struct Input<'a> {
     pub interpolate: bool,
     /// Reads a file by its absolute path, or standard input for `-`.
     pub read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
-    /// Gets a folder and the `.env` in it, which is read although nobody named it. It must fail if that file is a link
-    /// out of the folder.
+    /// Gets a folder and the `.env` in it, which is read although nobody named it. It must fail if
+    /// that file is a link out of the folder.
     pub check_link: &'a dyn Fn(&Path, &Path) -> io::Result<()>,
 }
 
@@ -50,7 +50,8 @@ pub struct Project<'a> {
 }
 
 impl Project<'_> {
-    /// The files of the secrets and the env files, which no image should have. Some of them may not exist.
+    /// The files of the secrets and the env files, which no image should have. Some of them may not
+    /// exist.
     pub fn private_files(&self) -> BTreeSet<PathBuf> {
         let secrets = self.root.get("secrets").and_then(|section| section.entries().ok());
         let secrets = secrets.unwrap_or_default().into_iter();
@@ -63,8 +64,9 @@ impl Project<'_> {
         self.report.warnings()
     }
 
-    /// The name that Compose gives the project: [`PROJECT_NAME`], or else the `name` of the files, or else the name of their
-    /// folder. The last two are written in lower case, and lose what a name can't have. It may be empty.
+    /// The name that Compose gives the project: [`PROJECT_NAME`], or else the `name` of the files,
+    /// or else the name of their folder. The last two are written in lower case, and lose what a
+    /// name can't have. It may be empty.
     pub fn name(&self) -> String {
         let source = &self.root.source;
         if let Some(name) = source.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()) {
@@ -83,13 +85,15 @@ impl Project<'_> {
     }
 }
 
-/// Fails only if there is no tree to go on with. Other errors wait in the project, for those of the conversion.
+/// Fails only if there is no tree to go on with. Other errors wait in the project, for those of the
+/// conversion.
 pub fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
     let report = Rc::new(Report::default());
     merged(input, report.clone()).or_else(|error| report.verdict(Err(error)))
 }
 
-/// The variables of `input`, with the defaults from its env files or from the `.env` in its working directory.
+/// The variables of `input`, with the defaults from its env files or from the `.env` in its working
+/// directory.
 ///
 /// # Errors
 /// One of those files can't be read.
@@ -161,7 +165,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         }
     }
 
-    /// Merges files, each with those that it includes. Paths in all of them start at `dir`, or else at the first file.
+    /// Merges files, each with those that it includes. Paths in all of them start at `dir`, or else
+    /// at the first file.
     fn project(
         &mut self,
         files: &[Named<'_>],
@@ -270,7 +275,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(documents)
     }
 
-    /// The service `name` of `document`, laid over the one that it extends. `chain` has the services that led here.
+    /// The service `name` of `document`, laid over the one that it extends. `chain` has the
+    /// services that led here.
     fn extended(&mut self, document: &Node, name: &str, chain: &mut Vec<String>) -> Result<Node> {
         let written = document.get("services").and_then(|services| services.get(name));
         let written = written.ok_or_else(|| document.error(format!("no service `{name}`")))?;
@@ -322,7 +328,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         }
         let Some(includes) = document.remove("include") else { return Ok(()) };
         includes.items()?.iter().try_for_each(|include| self.include(document, include))?;
-        // The cached base files were read with the variables of an included project, so they can't be reused.
+        // The cached base files were read with the variables of an included project, so they can't
+        // be reused.
         self.bases.clear();
         Ok(())
     }
@@ -428,7 +435,8 @@ pub(crate) fn top_level(root: &Node) -> Result<Fields<'_>> {
     Ok(fields)
 }
 
-/// A service that others wait for to complete is a job. As in Compose, it is not restarted unless it says so.
+/// A service that others wait for to complete is a job. As in Compose, it is not restarted unless
+/// it says so.
 pub(crate) fn imply_jobs(services: &mut Entries) {
     let mut awaited = Vec::new();
     for dependencies in services.values().filter_map(|service| service.get("depends_on")) {

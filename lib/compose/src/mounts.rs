@@ -217,7 +217,8 @@ impl<'a> Declared<'a> {
         fields.done();
         spec.labels_to_settings().map_err(|err| node.error(err))?;
         sources.iter().flatten().try_for_each(|source| source.text().map(drop))?;
-        // The file that is stored with a stack's version no longer has the `content` of its secrets.
+        // The file that is stored with a stack's version no longer has the `content` of its
+        // secrets.
         let count = sources.iter().flatten().count();
         if count > 1 || (count == 0 && !node.is_standalone()) {
             return Err(
@@ -227,7 +228,8 @@ impl<'a> Declared<'a> {
         Ok(Self { name, node, spec: Some(spec) })
     }
 
-    /// Whether the data is out of reach, so that the cluster has to keep what it has. Warns of a source that is not read.
+    /// Whether the data is out of reach, so that the cluster has to keep what it has. Warns of a
+    /// source that is not read.
     pub(crate) fn keeps_data(&self) -> bool {
         let keeps = self.node.is_standalone() && self.node.get("content").is_none();
         let source = self.node.get("file").or(self.node.get("environment"));

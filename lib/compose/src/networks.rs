@@ -19,7 +19,8 @@ pub(crate) const DEFAULT: &str = "default";
 /// A range is written out port by port.
 const PORTS_MAX: usize = 1_024;
 
-/// Options of a bridge that keep traffic out, each with the value that keeps nothing out. An overlay lacks them.
+/// Options of a bridge that keep traffic out, each with the value that keeps nothing out. An
+/// overlay lacks them.
 const BRIDGE_PROTECTIONS: [(&str, &str); 3] = [
     ("com.docker.network.bridge.enable_icc", "true"),
     ("com.docker.network.bridge.enable_ip_masquerade", "true"),
@@ -116,7 +117,8 @@ fn driver(node: &Node) -> Result<&str> {
     }
 }
 
-/// With `is_on_lan` the addresses are those of a real network, where other machines have the reserved ones.
+/// With `is_on_lan` the addresses are those of a real network, where other machines have the
+/// reserved ones.
 fn ipam(fields: &mut Fields<'_>, is_on_lan: bool) -> Ipam {
     let subnet = |fields: &mut Fields<'_>| {
         if !is_on_lan {
@@ -141,14 +143,16 @@ fn private_name(service: &str, stack: Namespace<'_>) -> String {
     format!("{}_none", stack.service(service))
 }
 
-/// The network of a service with `network_mode: none`. A task needs one, so it gets an internal one of its own.
+/// The network of a service with `network_mode: none`. A task needs one, so it gets an internal one
+/// of its own.
 pub(crate) fn private(key: &str, service: &Node, stack: Namespace<'_>) -> Option<Network> {
     let mode = service.get("network_mode").filter(|mode| mode.as_text() == Some("none"))?;
     let settings = mode.with_texts(&[("name", &private_name(key, stack)), ("internal", "true")]);
     mode.reported(network(key, &settings, stack))
 }
 
-/// The `Networks` of the service `name`, in Docker's order. `aliases` has further names, each with the key of its network.
+/// The `Networks` of the service `name`, in Docker's order. `aliases` has further names, each with
+/// the key of its network.
 pub(crate) fn attachments(
     service: &mut Fields<'_>,
     name: &str,
@@ -200,7 +204,8 @@ pub(crate) fn attachments(
 fn network_mode(node: &Node, has_networks: bool) -> Result<Option<&str>> {
     match node.text()? {
         "" | "default" => {}
-        // People use these modes to force traffic through a VPN or a proxy, so ignoring them would not be safe.
+        // People use these modes to force traffic through a VPN or a proxy, so ignoring them would
+        // not be safe.
         shared if shared.starts_with("service:") || shared.starts_with("container:") => {
             return Err(node.error(
                 "not supported: a task has a network namespace of its own, so its traffic would \

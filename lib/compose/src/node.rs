@@ -1,4 +1,5 @@
-//! A value of a Compose file that knows where it was written, and the bounds on all of them together.
+//! A value of a Compose file that knows where it was written, and the bounds on all of them
+//! together.
 
 use crate::error::{Error, Result};
 use crate::report::Report;
@@ -11,7 +12,8 @@ use std::rc::Rc;
 
 /// The size limit of one file.
 pub const FILE_BYTES_MAX: usize = 4 << 20;
-/// Total size limit for files, aliases, variables and `extends`. A few lines could otherwise fill memory.
+/// Total size limit for files, aliases, variables and `extends`. A few lines could otherwise fill
+/// memory.
 const TOTAL_BYTES_MAX: usize = 64 << 20;
 /// A fixed charge per file on top of its size, so that the number of reads is bounded too.
 const FILE_COST_BYTES: usize = 16 << 10;
@@ -26,7 +28,8 @@ pub(crate) type Entries = BTreeMap<String, Node>;
 pub(crate) struct SourceFile {
     /// The file's name, as messages show it.
     pub(crate) name: String,
-    /// The absolute directory that relative paths start from. Empty for a text that belongs to no folder.
+    /// The absolute directory that relative paths start from. Empty for a text that belongs to no
+    /// folder.
     pub(crate) dir: PathBuf,
     pub(crate) variables: Rc<Variables>,
     /// Whether the variables in the file have been replaced by their values.
@@ -133,7 +136,8 @@ impl Node {
         self.reported::<()>(Err(self.error(problem)));
     }
 
-    /// Changes the node. If that fails, the error is reported, and later readers of the node say nothing more.
+    /// Changes the node. If that fails, the error is reported, and later readers of the node say
+    /// nothing more.
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<()>) {
         let result = change(self);
         if self.reported(result).is_none() {
@@ -334,7 +338,8 @@ impl<'a> Files<'a> {
         Ok(())
     }
 
-    /// Counts a spec that was made for `node`, since every service can repeat what the files have only once.
+    /// Counts a spec that was made for `node`, since every service can repeat what the files have
+    /// only once.
     pub(crate) fn spend_on(&self, spec: &impl serde::Serialize, node: &Node) -> Result<()> {
         let bytes = serde_json::to_vec(spec).map_or(0, |json| json.len());
         self.spend(bytes).map_err(|err| node.error(err))

@@ -1,7 +1,7 @@
 //! Splits the text of a mapping or a list into its entries, by indentation alone.
 //!
-//! The YAML parser drops comments, so `layout` finds them here. An outline is only a guess at the structure, and `stored`
-//! checks whatever is made from it.
+//! The YAML parser drops comments, so `layout` finds them here. An outline is only a guess at the
+//! structure, and `stored` checks whatever is made from it.
 
 /// Lines of a file, each with its line break.
 #[derive(Clone, Copy)]
@@ -43,7 +43,8 @@ impl<'a> Entry<'a> {
         self.head().trim_start().starts_with("<<")
     }
 
-    /// The names that follow `sign`: `&` finds anchors, and `*` aliases. A word of a quoted text may be among them.
+    /// The names that follow `sign`: `&` finds anchors, and `*` aliases. A word of a quoted text
+    /// may be among them.
     pub(crate) fn names_after(&self, sign: char) -> Vec<&'a str> {
         let ends_word = |letter: char| letter.is_whitespace() || "[]{},".contains(letter);
         let words = self.lines.all.iter().copied().flat_map(|line| line.split(ends_word));
@@ -69,7 +70,8 @@ impl<'a> Outline<'a> {
                 starts.push(index);
             }
         }
-        // A deeper line that begins with `#` may be part of a value, so it stays with the entry above it.
+        // A deeper line that begins with `#` may be part of a value, so it stays with the entry
+        // above it.
         let is_between =
             |line: &str| line.trim().is_empty() || (is_remark(line) && column_of(line) <= column);
         let mut entries = Vec::new();

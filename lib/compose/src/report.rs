@@ -4,14 +4,16 @@ use crate::error::{Error, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-/// After this many errors, lists are not read further: an anchor can repeat one mistake a million times.
+/// After this many errors, lists are not read further: an anchor can repeat one mistake a million
+/// times.
 const ERRORS_MAX: usize = 200;
 /// How alike a known word must be to be suggested, from 0 to 1.
 const LIKENESS_MIN: f64 = 0.65;
 /// Comparing takes time in proportion to both lengths.
 const COMPARED_BYTES_MAX: usize = 64;
 
-/// The file, the line and the whole text. They sort in the order of the files, and an anchor's mistake is named once.
+/// The file, the line and the whole text. They sort in the order of the files, and an anchor's
+/// mistake is named once.
 type Message = (String, usize, String);
 
 #[derive(Debug, Default)]
@@ -41,7 +43,8 @@ impl Report {
         self.warnings.borrow().iter().map(|(.., text)| text.clone()).collect()
     }
 
-    /// `result`, unless there are errors: then all of them, each on its line, and that of `result` last.
+    /// `result`, unless there are errors: then all of them, each on its line, and that of `result`
+    /// last.
     pub(crate) fn verdict<T>(&self, result: Result<T>) -> Result<T> {
         let mut lines: Vec<_> = self.errors.take().into_iter().map(|(.., text)| text).collect();
         if lines.is_empty() {

@@ -11,7 +11,8 @@ pub const LABEL_STACK: &str = shoal_model::netstate::STACK_LABEL;
 /// The label of a service with its image as the file has it.
 pub const LABEL_IMAGE: &str = "com.docker.stack.image";
 
-/// What the files of a stack declare. A volume is no object of its own: its options are in each mount.
+/// What the files of a stack declare. A volume is no object of its own: its options are in each
+/// mount.
 #[derive(Debug, Clone, Default)]
 pub struct Stack {
     pub name: String,
@@ -38,7 +39,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Whether it is a macvlan or ipvlan network, which puts tasks on the real network of their node.
+    /// Whether it is a macvlan or ipvlan network, which puts tasks on the real network of their
+    /// node.
     pub fn is_on_lan(&self) -> bool {
         self.spec.as_ref().is_some_and(|spec| spec.driver != "overlay")
     }
@@ -61,7 +63,8 @@ pub struct Service {
     pub name: String,
     /// Where the service is declared, as `FILE:LINE`.
     pub place: String,
-    /// The spec's secrets and configs have no ids yet. Shoal's own settings are in their fields, not in labels.
+    /// The spec's secrets and configs have no ids yet. Shoal's own settings are in their fields,
+    /// not in labels.
     pub spec: ServiceSpec,
     pub dependencies: Vec<Dependency>,
     pub build: Option<Build>,

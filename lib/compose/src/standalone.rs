@@ -9,12 +9,14 @@ use std::path::{Path, PathBuf};
 
 const FILE_NAME: &str = "compose.yaml";
 
-/// The stack `name`, and its resolved file without the data of secrets. No other file and no variable is known.
+/// The stack `name`, and its resolved file without the data of secrets. No other file and no
+/// variable is known.
 ///
 /// A secret or config without `content` has no data in its spec.
 ///
 /// # Errors
-/// As [`convert`]. A relative path is one, and so is any other file that the result would depend on.
+/// As [`convert`]. A relative path is one, and so is any other file that the result would depend
+/// on.
 pub fn standalone(text: &str, name: &str) -> Result<(Stack, String)> {
     let read = |path: &Path| match path.to_str() {
         Some(FILE_NAME) => Ok(text.as_bytes().to_vec()),

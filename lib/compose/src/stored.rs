@@ -1,8 +1,9 @@
-//! The file that is kept with each version of a stack: the resolved project, which looks like the user's first file and
-//! lacks the data of secrets.
+//! The file that is kept with each version of a stack: the resolved project, which looks like the
+//! user's first file and lacks the data of secrets.
 //!
-//! The data is removed from the tree. `layout` then writes that tree with the user's lines, and its result is used only if
-//! it reads as the same tree again. So a mistake in the layout loses comments, and never changes a value.
+//! The data is removed from the tree. `layout` then writes that tree with the user's lines, and its
+//! result is used only if it reads as the same tree again. So a mistake in the layout loses
+//! comments, and never changes a value.
 
 use crate::extensions::is_users_own;
 use crate::load::{Project, imply_jobs};
@@ -19,12 +20,13 @@ const LAYOUT_BYTES_MAX: usize = 256 << 10;
 /// The keys of a secret that are kept.
 const SECRET_KEYS: [&str; 6] =
     ["environment", "external", "file", "labels", "name", "template_driver"];
-/// The mappings in an object whose keys are fixed, so that a key that begins with `x-` has no effect there.
+/// The mappings in an object whose keys are fixed, so that a key that begins with `x-` has no
+/// effect there.
 const FIXED_MAPPINGS: [&str; 4] = ["build", "deploy", "healthcheck", "logging"];
 
 impl Project<'_> {
-    /// One file that means the same as the project, except that it lacks the data of secrets. It has the order and the
-    /// comments of the first file.
+    /// One file that means the same as the project, except that it lacks the data of secrets. It
+    /// has the order and the comments of the first file.
     pub fn to_yaml_without_secrets(&self) -> String {
         let secrets = SecretData::of(&self.root, &self.files);
         let mut resolved = self.root.clone();
@@ -62,7 +64,8 @@ impl Project<'_> {
     }
 }
 
-/// What a text of one document means by itself. Variables stay as they are, and a relative path is [`Body::Wrong`].
+/// What a text of one document means by itself. Variables stay as they are, and a relative path is
+/// [`Body::Wrong`].
 fn read(text: &str, name: &str) -> Option<Node> {
     let source = SourceFile {
         name: name.to_owned(),
@@ -88,7 +91,8 @@ fn unescape(node: &mut Node) {
     node.children_mut().into_iter().for_each(unescape);
 }
 
-/// The keys at the top that begin with `x-` only hold anchors, whose values the tree has wherever they are used.
+/// The keys at the top that begin with `x-` only hold anchors, whose values the tree has wherever
+/// they are used.
 fn drop_own_keys(root: &mut Node) {
     if let Body::Map(top) = &mut root.body {
         top.retain(|key, _| !key.starts_with("x-"));
@@ -108,7 +112,8 @@ fn drop_secrets(root: &mut Node, secrets: &SecretData) {
     }
 }
 
-/// Removes the user's own keys that have the data of a secret, for example as an anchor for its `content`.
+/// Removes the user's own keys that have the data of a secret, for example as an anchor for its
+/// `content`.
 fn drop_copies(object: &mut Node, secrets: &SecretData) {
     let Body::Map(entries) = &mut object.body else { return };
     entries.retain(|key, value| !(is_users_own(key) && secrets.is_below(value)));

@@ -1,5 +1,5 @@
-//! The conversion, by files and results. Each file in `golden` has cases, and each case has files, a command
-//! and its result:
+//! The conversion, by files and results. Each file in `golden` has cases, and each case has files,
+//! a command and its result:
 //!
 //! ```text
 //! === what it shows

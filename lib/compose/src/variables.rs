@@ -36,7 +36,8 @@ impl<'a> Interpolation<'a> {
         Self { files, report, unset: Vec::new(), warned: BTreeSet::new() }
     }
 
-    /// Fills in all values below `node`. Keys stay as they are. It fails only if the files have grown too large.
+    /// Fills in all values below `node`. Keys stay as they are. It fails only if the files have
+    /// grown too large.
     pub(crate) fn tree(&mut self, node: &mut Node) -> Result<()> {
         if let Some(text) = node.as_text().filter(|text| text.contains('$')) {
             let filled = self.text(text, &|name| node.source.variables.get(name).cloned(), 0);
@@ -112,7 +113,8 @@ impl<'a> Interpolation<'a> {
         }
     }
 
-    /// Adds the variables of an env file to `found`. Its values may use those of `outer`, and then those found so far.
+    /// Adds the variables of an env file to `found`. Its values may use those of `outer`, and then
+    /// those found so far.
     pub(crate) fn env_file(
         &mut self,
         (name, text): (&str, &str),
@@ -144,8 +146,8 @@ impl<'a> Interpolation<'a> {
                 Some(value) => {
                     let mut after = lines.clone();
                     let template = unquoted(value, &mut after.by_ref().map(|(line, _)| line));
-                    // An unclosed quote is searched for to the end of the file, and every line could have one. So that
-                    // search counts against the budget.
+                    // An unclosed quote is searched for to the end of the file, and every line
+                    // could have one. So that search counts against the budget.
                     let cost = if template.is_ok() { 0 } else { text.len() };
                     self.files.spend(cost).map_err(|err| Error::Invalid(placed(&err)))?;
                     let lookup = |name: &str| outer.get(name).or_else(|| found.get(name)).cloned();
@@ -188,7 +190,8 @@ fn closing(text: &str) -> Option<usize> {
     })
 }
 
-/// A value without its quotes and its comment, with each literal `$` doubled. In quotes it may go on in `more` lines.
+/// A value without its quotes and its comment, with each literal `$` doubled. In quotes it may go
+/// on in `more` lines.
 fn unquoted<'a>(
     value: &'a str,
     more: &mut dyn Iterator<Item = &'a str>,

@@ -119,8 +119,8 @@ fn tag_of(node: &Node, tag: Option<&saphyr_parser::Tag>) -> Result<Option<Tag>> 
         (false, "override") => Ok(Some(Tag::Override)),
         (true, "binary") => Err(node.error("`!!binary` is not supported: write the text itself")),
         (true, _) => Ok(None),
-        // A tag that looks like a misspelt `!reset` or `!override` is an error. Ignoring it would merge the value with the
-        // one that it was meant to replace.
+        // A tag that looks like a misspelt `!reset` or `!override` is an error. Ignoring it would
+        // merge the value with the one that it was meant to replace.
         (false, other) => match suggestion(other, ["reset", "override"]).as_str() {
             "" => {
                 node.warn(format!("the tag `!{other}` has no effect"));
@@ -157,15 +157,16 @@ fn mapping(items: Vec<Node>) -> Result<Entries> {
     Ok(entries)
 }
 
-/// The node as YAML. With `escape`, a `$` is doubled, so that reading the text again gives the same values.
+/// The node as YAML. With `escape`, a `$` is doubled, so that reading the text again gives the same
+/// values.
 pub(crate) fn write(node: &Node, escape: bool) -> String {
     let mut out = String::new();
     write_block(&mut out, node, 0, Style { escape, is_for_people: false });
     out
 }
 
-/// As [`write()`] with `escape`, but with the keys in the order of the files, and texts of several lines as blocks. All lines
-/// but the first are indented by `indent`.
+/// As [`write()`] with `escape`, but with the keys in the order of the files, and texts of several
+/// lines as blocks. All lines but the first are indented by `indent`.
 pub(crate) fn write_in_order(node: &Node, indent: usize) -> String {
     let mut out = String::new();
     write_block(&mut out, node, indent, Style { escape: true, is_for_people: true });

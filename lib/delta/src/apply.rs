@@ -9,7 +9,8 @@ use std::io::{self, Read, Write};
 /// Why a delta gave no stream.
 #[derive(Debug, thiserror::Error)]
 pub enum DeltaError {
-    /// The base is not the one that the sender knew, or it is damaged. A delta without a base will succeed.
+    /// The base is not the one that the sender knew, or it is damaged. A delta without a base will
+    /// succeed.
     #[error("the delta does not fit the data that was kept")]
     Stale,
     #[error("the delta is malformed")]

@@ -1,5 +1,5 @@
-//! The file of a stream that was received: its bytes, the fingerprint and the length of each chunk, and the number of
-//! chunks.
+//! The file of a stream that was received: its bytes, the fingerprint and the length of each chunk,
+//! and the number of chunks.
 
 use crate::format::{
     CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, FINGERPRINT_BYTES, Fingerprint, fingerprint,
@@ -29,18 +29,21 @@ pub(crate) struct Chunk {
 }
 
 impl Base {
-    /// Opens a file that [`apply`](crate::apply()) has written. If it is missing or malformed, the base is empty.
+    /// Opens a file that [`apply`](crate::apply()) has written. If it is missing or malformed, the
+    /// base is empty.
     pub fn open(path: &Path) -> Self {
         let Ok(file) = File::open(path) else { return Self::default() };
         Self { chunks: read_list(&file).unwrap_or_default(), file: Some(file) }
     }
 
-    /// What the sender needs to know. It has at most 8 MiB, and usually a thousandth of the stream's bytes.
+    /// What the sender needs to know. It has at most 8 MiB, and usually a thousandth of the
+    /// stream's bytes.
     pub fn fingerprints(&self) -> Vec<u8> {
         self.chunks.iter().flat_map(|chunk| chunk.fingerprint).collect()
     }
 
-    /// Reads a chunk into `buffer`, and returns its fingerprint. `None` if there is no such chunk, or if it is damaged.
+    /// Reads a chunk into `buffer`, and returns its fingerprint. `None` if there is no such chunk,
+    /// or if it is damaged.
     pub(crate) fn read(&self, position: u32, buffer: &mut Vec<u8>) -> Option<Fingerprint> {
         let chunk = self.chunks.get(position as usize)?;
         buffer.resize(chunk.length as usize, 0);

@@ -8,7 +8,8 @@ use fastcdc::v2020::FastCDC;
 use std::collections::HashMap;
 use std::ops::Range;
 
-/// A longer row of known chunks is named in several steps, so that the receiver works while the sender reads.
+/// A longer row of known chunks is named in several steps, so that the receiver works while the
+/// sender reads.
 const RUN_CHUNKS_MAX: usize = 256;
 
 /// Turns a stream into a delta, piece by piece.
@@ -24,8 +25,8 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// `fingerprints` is the receiver's [`Base::fingerprints`](crate::Base::fingerprints). With none, the delta has the
-    /// whole stream, and fits any base.
+    /// `fingerprints` is the receiver's [`Base::fingerprints`](crate::Base::fingerprints). With
+    /// none, the delta has the whole stream, and fits any base.
     pub fn new(fingerprints: &[u8]) -> Self {
         let base = fingerprints.as_chunks::<FINGERPRINT_BYTES>().0.to_vec();
         let positions = base.iter().copied().zip(0..u32::MAX).collect();
@@ -33,7 +34,8 @@ impl Encoder {
         Self { base, positions, uncut: Vec::new(), run: 0..0, output }
     }
 
-    /// Takes the next bytes of the stream, and returns the next bytes of the delta, which may be none.
+    /// Takes the next bytes of the stream, and returns the next bytes of the delta, which may be
+    /// none.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.uncut.extend_from_slice(bytes);
         // With fewer bytes in sight, a cut would depend on how the stream was split into pieces.

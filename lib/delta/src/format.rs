@@ -1,5 +1,5 @@
-//! The bytes of a delta: [`MAGIC`], the fingerprint of the base's list of fingerprints, and steps. Numbers have four bytes,
-//! the lowest first.
+//! The bytes of a delta: [`MAGIC`], the fingerprint of the base's list of fingerprints, and steps.
+//! Numbers have four bytes, the lowest first.
 
 /// The number is the version of the format.
 pub(crate) const MAGIC: [u8; 8] = *b"shoal-d1";

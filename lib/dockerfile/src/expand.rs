@@ -38,7 +38,8 @@ impl Scope {
             .map_err(|err| InstructionError(format!("failed to process \"{text:.200}\": {err}")))
     }
 
-    /// Expands a here-document. Quotes are ordinary characters in it, and the escape character is always a backslash.
+    /// Expands a here-document. Quotes are ordinary characters in it, and the escape character is
+    /// always a backslash.
     pub fn document(&self, text: &str) -> Result<String> {
         self.expand(Reader { escape: '\\', has_quotes: false, ..self.reader(text) }, text)
     }
@@ -119,7 +120,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads the name of a variable. As in a shell, a number and each of `@*#?-$!` is a name of its own.
+    /// Reads the name of a variable. As in a shell, a number and each of `@*#?-$!` is a name of its
+    /// own.
     fn name(&mut self) -> String {
         if let Some(special) = self.chars.next_if(|c| "@*#?-$!".contains(*c)) {
             return special.into();

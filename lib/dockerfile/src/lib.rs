@@ -1,7 +1,9 @@
-//! The Dockerfile language: its syntax, variables, lints, and the instructions that only change an image's settings.
+//! The Dockerfile language: its syntax, variables, lints, and the instructions that only change an
+//! image's settings.
 //!
-//! The builder, `import --change` and `commit --change` share this crate. It does no I/O. Every expansion of a variable
-//! and every wildcard is counted against a `Budget`, so a short Dockerfile can't cause unbounded work.
+//! The builder, `import --change` and `commit --change` share this crate. It does no I/O. Every
+//! expansion of a variable and every wildcard is counted against a `Budget`, so a short Dockerfile
+//! can't cause unbounded work.
 #![forbid(unsafe_code)]
 
 mod error;

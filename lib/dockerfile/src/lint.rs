@@ -92,7 +92,8 @@ impl std::fmt::Display for Finding {
 }
 
 impl CheckOptions {
-    /// The options of a file. The build argument `BUILDKIT_DOCKERFILE_CHECK` replaces its directive.
+    /// The options of a file. The build argument `BUILDKIT_DOCKERFILE_CHECK` replaces its
+    /// directive.
     pub fn of(file: &Dockerfile, args: &Variables) -> Result<Self> {
         let text = args.get("BUILDKIT_DOCKERFILE_CHECK").or(file.check.as_ref());
         Self::parse(text.map_or("", String::as_str))
@@ -125,7 +126,8 @@ impl CheckOptions {
     }
 }
 
-/// Checks a parsed file, in the order of its lines. Mistakes that fail a build anyway are not reported.
+/// Checks a parsed file, in the order of its lines. Mistakes that fail a build anyway are not
+/// reported.
 ///
 /// # Errors
 /// `# check=` is invalid, or the budget has ended.
@@ -154,7 +156,8 @@ pub fn lint(file: &Dockerfile, around: &Surroundings) -> Result<Vec<Finding>> {
     for instruction in &file.instructions {
         linter.form(instruction);
         linter.meaning(instruction);
-        // The rules ignore all errors, including an exhausted budget, so the budget is checked here.
+        // The rules ignore all errors, including an exhausted budget, so the budget is checked
+        // here.
         around.budget.check()?;
     }
     linter.findings.sort_by_key(|finding| finding.lines);

@@ -1,4 +1,5 @@
-//! Splits a Dockerfile into instructions, flags, arguments and here-documents. Quotes and variables stay as written.
+//! Splits a Dockerfile into instructions, flags, arguments and here-documents. Quotes and variables
+//! stay as written.
 
 use super::error::{Result, SyntaxError, refuse};
 use serde_json::Value;
@@ -346,7 +347,8 @@ impl Instruction {
         pairs.filter(|pair| pair.0 == name).map(|pair| pair.1).collect()
     }
 
-    /// The value of a flag that is given at most once. An empty value counts as none, as in `--chown=$UNSET`.
+    /// The value of a flag that is given at most once. An empty value counts as none, as in
+    /// `--chown=$UNSET`.
     pub fn flag(&self, name: &str) -> Option<&str> {
         self.flag_values(name).pop().filter(|value| !value.is_empty())
     }

@@ -15,7 +15,8 @@ use std::path::Path;
 /// Maximum number of ports in one EXPOSE: every port of all three protocols.
 const PORTS_MAX: usize = 3 << 16;
 
-/// The `config` object of an image. It stays JSON, so that unknown fields reach the images built on it.
+/// The `config` object of an image. It stays JSON, so that unknown fields reach the images built on
+/// it.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     pub fields: Map<String, Value>,

@@ -12,7 +12,8 @@ pub fn parse_url(text: &str) -> Result<Url, RequestError> {
     Url::parse(text).ok().filter(is_http).ok_or(INVALID)
 }
 
-/// The URL that `reference` means in a response to `base`. Schemes other than `http` and `https` are refused.
+/// The URL that `reference` means in a response to `base`. Schemes other than `http` and `https`
+/// are refused.
 pub fn resolve(base: &Url, reference: &str) -> Result<Url, RequestError> {
     base.join(reference).ok().filter(is_http).ok_or(INVALID)
 }
@@ -36,7 +37,8 @@ pub fn is_loopback(url: &Url) -> bool {
     })
 }
 
-/// Hides the user and password in a URL. It works on plain text, because a malformed URL may hold a password too.
+/// Hides the user and password in a URL. It works on plain text, because a malformed URL may hold a
+/// password too.
 pub fn mask_credentials(url: &str) -> String {
     let Some((head, host)) = url.rsplit_once('@') else {
         return url.to_owned();

@@ -53,7 +53,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Servers that ask for a certificate are shown `identity`. Without `proxies`, every connection is direct.
+    /// Servers that ask for a certificate are shown `identity`. Without `proxies`, every connection
+    /// is direct.
     pub fn new(trust: Trust, identity: Option<CertifiedKey>, proxies: Option<&Proxies>) -> Self {
         Self::within(Reach::Anywhere, trust, identity, proxies)
     }
@@ -71,7 +72,8 @@ impl Client {
         Self { pool: legacy::Client::builder(TokioExecutor::new()).build(connector), proxies }
     }
 
-    /// The response after all redirects, and the URL that gave it. Only the first server gets `authorization`.
+    /// The response after all redirects, and the URL that gave it. Only the first server gets
+    /// `authorization`.
     pub async fn follow(
         &self,
         first: &Url,

@@ -23,7 +23,8 @@ pub struct Download {
     pub modified: Option<SystemTime>,
 }
 
-/// Starts a download. `authorization` is the value of that header, and takes precedence over a login in the URL.
+/// Starts a download. `authorization` is the value of that header, and takes precedence over a
+/// login in the URL.
 pub async fn download(
     url: &Url,
     authorization: Option<String>,

@@ -31,7 +31,8 @@ impl RequestError {
         let mut cause: &(dyn std::error::Error + 'static) = err;
         while !cause.is::<rustls::Error>() {
             cause = match cause.downcast_ref::<io::Error>() {
-                // The `source` of an `io::Error` skips the error that it wraps, so `get_ref` is used instead.
+                // The `source` of an `io::Error` skips the error that it wraps, so `get_ref` is
+                // used instead.
                 Some(wrapper) => wrapper.get_ref()?,
                 None => cause.source()?,
             };

@@ -1,4 +1,5 @@
-//! One request on a connection that the caller has made, such as a unix socket or TLS with a client's certificate.
+//! One request on a connection that the caller has made, such as a unix socket or TLS with a
+//! client's certificate.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
@@ -7,11 +8,11 @@ use hyper_util::rt::TokioIo;
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Sends `request` as HTTP/1.0, so that the server closes the connection after its answer. It adds no header but
-/// `Content-Length`, follows no redirect and has no deadline.
+/// Sends `request` as HTTP/1.0, so that the server closes the connection after its answer. It adds
+/// no header but `Content-Length`, follows no redirect and has no deadline.
 ///
-/// The body of the answer is what has arrived of its first `bytes_max` bytes. A body that breaks off is no error, because
-/// many servers close without the notice of TLS.
+/// The body of the answer is what has arrived of its first `bytes_max` bytes. A body that breaks
+/// off is no error, because many servers close without the notice of TLS.
 ///
 /// # Errors
 /// The connection fails before the head of an answer has arrived, or the answer is not HTTP.

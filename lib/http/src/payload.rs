@@ -1,4 +1,5 @@
-//! The body of a request. It can be sent any number of times, since a challenge or a redirect asks for it again.
+//! The body of a request. It can be sent any number of times, since a challenge or a redirect asks
+//! for it again.
 
 use bytes::Bytes;
 use futures_util::stream;

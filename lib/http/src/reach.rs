@@ -1,7 +1,7 @@
 //! Which addresses a client may connect to.
 //!
-//! The check is made on the address that a connection goes to, so neither a redirect nor a name whose address changes
-//! gets around it.
+//! The check is made on the address that a connection goes to, so neither a redirect nor a name
+//! whose address changes gets around it.
 
 use futures_util::future::BoxFuture;
 use hyper_util::client::legacy::connect::dns::Name;
@@ -10,8 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::task::{Context, Poll};
 use tower_service::Service;
 
-/// Where clouds serve their metadata outside of the link-local ranges: Alibaba, Azure, and in IPv6 Scaleway, Amazon,
-/// Google, Oracle and Akamai.
+/// Where clouds serve their metadata outside of the link-local ranges: Alibaba, Azure, and in IPv6
+/// Scaleway, Amazon, Google, Oracle and Akamai.
 const METADATA: [IpAddr; 7] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
@@ -27,8 +27,8 @@ const METADATA: [IpAddr; 7] = [
 pub enum Reach {
     #[default]
     Anywhere,
-    /// The server with this name, and the others that it refers to, unless they are on loopback or serve a cloud's
-    /// metadata.
+    /// The server with this name, and the others that it refers to, unless they are on loopback or
+    /// serve a cloud's metadata.
     From(String),
     /// Only servers on the internet, and not this machine.
     Public,
@@ -107,7 +107,8 @@ fn is_public(address: IpAddr) -> bool {
     !is_local(address)
         && match address {
             IpAddr::V4(address) => match address.octets() {
-                // "This network", carriers' NAT, assignments of the IETF, benchmarks, multicast and the reserved rest.
+                // "This network", carriers' NAT, assignments of the IETF, benchmarks, multicast and
+                // the reserved rest.
                 [0 | 224..=255, ..] | [100, 64..=127, ..] | [192, 0, 0, _] | [198, 18 | 19, ..] => {
                     false
                 }
@@ -158,7 +159,8 @@ mod tests {
         assert!(is_own(Ipv4Addr::LOCALHOST.into()));
     }
 
-    /// Asks `localhost`, which redirects to 127.0.0.1. Returns the error, and how many requests have arrived.
+    /// Asks `localhost`, which redirects to 127.0.0.1. Returns the error, and how many requests
+    /// have arrived.
     async fn redirected(reach: Reach) -> (Option<String>, usize) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();

@@ -1,4 +1,5 @@
-//! Why a token is refused, a provider can't be used, or a login fails. Text from outside is made printable before it gets here.
+//! Why a token is refused, a provider can't be used, or a login fails. Text from outside is made
+//! printable before it gets here.
 
 use shoal_http::RequestError;
 use shoal_model::error::ReportedError;

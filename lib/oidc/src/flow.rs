@@ -7,8 +7,8 @@ use oauth2::{PkceCodeChallenge, PkceCodeVerifier};
 use shoal_model::id::ProviderId;
 use std::str::FromStr;
 
-/// Ties the steps of a login together. The state, the nonce and the verifier of PKCE all derive from it, so only whoever
-/// began a login can finish it.
+/// Ties the steps of a login together. The state, the nonce and the verifier of PKCE all derive
+/// from it, so only whoever began a login can finish it.
 pub struct Flow {
     provider_id: ProviderId,
     secret: [u8; 32],

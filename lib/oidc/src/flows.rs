@@ -1,4 +1,5 @@
-//! The logins of people: by an authorization code in a browser, and by the device flow (RFC 8628) for the command line.
+//! The logins of people: by an authorization code in a browser, and by the device flow (RFC 8628)
+//! for the command line.
 
 use crate::discovery::Published;
 use crate::error::{LoginError, ProviderError, quote};
@@ -163,8 +164,9 @@ impl Issuer {
         let published = self.published().await?;
         let client = self.client(&published)?.set_token_uri(token_url(&published)?);
         self.count_step()?;
-        // The library polls in a loop of its own, from the provider's first answer. Here the client does the waiting,
-        // so the loop is left at its first pause, which is longer than zero only if the provider asks for that.
+        // The library polls in a loop of its own, from the provider's first answer. Here the client
+        // does the waiting, so the loop is left at its first pause, which is longer than zero only
+        // if the provider asks for that.
         let begun: StandardDeviceAuthorizationResponse =
             serde_json::from_value(serde_json::json!({
                 "device_code": device_code,

@@ -1,4 +1,5 @@
-//! Keeps what providers publish, so that the requests of strangers can't make a manager flood a provider.
+//! Keeps what providers publish, so that the requests of strangers can't make a manager flood a
+//! provider.
 
 use crate::discovery::{Published, discover};
 use crate::error::{LoginError, ProviderError, TokenError};
@@ -28,7 +29,8 @@ const WAITING_MAX: usize = 16;
 pub struct Issuers(Mutex<Vec<Arc<Issuer>>>);
 
 impl Issuers {
-    /// The first of the cluster's `providers` that is `wanted`. Those that the cluster no longer has are forgotten.
+    /// The first of the cluster's `providers` that is `wanted`. Those that the cluster no longer
+    /// has are forgotten.
     pub fn find(
         &self,
         providers: &[Provider],
@@ -118,7 +120,8 @@ impl Issuer {
         self.read().await.or_else(|err| self.younger_than(USABLE_FOR).ok_or(err))
     }
 
-    /// Every step of a login holds one. Nobody waits for it, because a provider that hangs would make the queue endless.
+    /// Every step of a login holds one. Nobody waits for it, because a provider that hangs would
+    /// make the queue endless.
     pub(crate) fn turn(&self) -> Result<SemaphorePermit<'_>, ProviderError> {
         self.turns.try_acquire().map_err(|_| ProviderError::Busy)
     }

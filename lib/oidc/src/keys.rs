@@ -19,7 +19,8 @@ pub(crate) struct Key {
 }
 
 impl KeySet {
-    /// Reads a JSON Web Key Set. Keys for encryption, shared secrets and keys of unknown kinds are left out.
+    /// Reads a JSON Web Key Set. Keys for encryption, shared secrets and keys of unknown kinds are
+    /// left out.
     ///
     /// # Errors
     /// It is no such set, or no key is left.

@@ -40,7 +40,8 @@ pub enum Recipient<'a> {
     Client { id: &'a str, nonce: Option<&'a str> },
 }
 
-/// The issuer that a token claims to have. It serves only to choose among the providers that an admin has added.
+/// The issuer that a token claims to have. It serves only to choose among the providers that an
+/// admin has added.
 ///
 /// # Errors
 /// The text is no token, or names no issuer.
@@ -84,7 +85,8 @@ fn signed_payload(text: &str, keys: &KeySet) -> Result<Payload, TokenError> {
         return Err(TokenError::Malformed);
     }
     let key = keys.find(header.kid.as_deref()).ok_or(TokenError::UnknownKey)?;
-    // The library would read the clock itself, and accepts a list of issuers or audiences if one of them fits.
+    // The library would read the clock itself, and accepts a list of issuers or audiences if one of
+    // them fits.
     let mut only_signature = Validation::new(key.algorithm);
     only_signature.required_spec_claims.clear();
     only_signature.validate_exp = false;
@@ -135,7 +137,8 @@ fn check_recipient(claims: &Claims, recipient: Recipient<'_>) -> Result<(), Toke
     }
 }
 
-/// Texts, numbers, truth values and lists of those. Any other value matches no rule, and is left out.
+/// Texts, numbers, truth values and lists of those. Any other value matches no rule, and is left
+/// out.
 fn claims(payload: Payload) -> Claims {
     let scalar = |value: Value| match value {
         Value::String(text) => Some(text),
@@ -149,7 +152,8 @@ fn claims(payload: Payload) -> Claims {
     Claims(payload.into_iter().map(|(name, value)| (name, values(value))).collect())
 }
 
-/// Anybody can turn a signature of ECDSA into another valid one, so the signature is no part of the id.
+/// Anybody can turn a signature of ECDSA into another valid one, so the signature is no part of the
+/// id.
 fn id(text: &str) -> SpentTokenId {
     let signed = text.rsplit_once('.').map_or(text, |(signed, _)| signed);
     let digest = ring::digest::digest(&ring::digest::SHA256, signed.as_bytes());

@@ -1,12 +1,14 @@
 //! Starts tokio tasks with their types erased, which saves build time.
 //!
-//! tokio compiles about 300 functions for each type of future that is spawned, and half as many for each blocking
-//! closure. Through this crate it sees only one type of each, and clippy refuses tokio's own functions everywhere else.
-//! The price is one allocation for the task, and one for a result other than `()`. Everything else is as in
-//! [`tokio::task`]. For the same reason, give a `JoinSet` or a `TaskTracker` a boxed future.
+//! tokio compiles about 300 functions for each type of future that is spawned, and half as many for
+//! each blocking closure. Through this crate it sees only one type of each, and clippy refuses
+//! tokio's own functions everywhere else. The price is one allocation for the task, and one for a
+//! result other than `()`. Everything else is as in [`tokio::task`]. For the same reason, give a
+//! `JoinSet` or a `TaskTracker` a boxed future.
 //!
-//! Long computations must not hold up other tasks. `poll_blocking` moves a future that computes to a blocking thread.
-//! `compute` runs a closure where it is, and moves the other tasks of that thread away.
+//! Long computations must not hold up other tasks. `poll_blocking` moves a future that computes to
+//! a blocking thread. `compute` runs a closure where it is, and moves the other tasks of that
+//! thread away.
 //!
 //! A loop that checks something periodically takes its pauses from [`beat`].
 
@@ -65,8 +67,8 @@ pub fn spawn_blocking_on<T: Send + 'static>(
     JoinHandle { task: start_blocking(runtime, Box::new(|| Box::new(work()))), output: PhantomData }
 }
 
-/// Runs `work`, which may fail, on a thread where it may block, and waits for it. The work goes on if the caller is
-/// cancelled.
+/// Runs `work`, which may fail, on a thread where it may block, and waits for it. The work goes on
+/// if the caller is cancelled.
 ///
 /// # Errors
 /// That of `work`, or the [`JoinError`] if the runtime shuts down before the work has begun.
@@ -78,8 +80,8 @@ where
     spawn_blocking(work).await?
 }
 
-/// Awaits `future`, but polls it on threads where it may block. It can then compute for long between two waits without
-/// holding up other tasks. It occupies no thread while it waits.
+/// Awaits `future`, but polls it on threads where it may block. It can then compute for long
+/// between two waits without holding up other tasks. It occupies no thread while it waits.
 ///
 /// # Panics
 /// Outside of a runtime, or if the future does.
@@ -101,8 +103,8 @@ pub async fn poll_blocking<T: Send + 'static>(
     }
 }
 
-/// Runs a long computation on this thread, after the thread's other tasks have moved to another one. A runtime with a
-/// single thread, such as the simulation's, just runs it.
+/// Runs a long computation on this thread, after the thread's other tasks have moved to another
+/// one. A runtime with a single thread, such as the simulation's, just runs it.
 pub fn compute<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
@@ -227,7 +229,8 @@ mod tests {
     async fn a_future_that_is_polled_elsewhere_may_wait_and_block() {
         let (ask, asked) = oneshot::channel();
         let (answer, answered) = std::sync::mpsc::channel();
-        // The test's runtime has one thread, so this task runs only if the future leaves that thread free.
+        // The test's runtime has one thread, so this task runs only if the future leaves that
+        // thread free.
         drop(spawn(async move { answer.send(asked.await.unwrap()) }));
         let future = async move {
             tokio::task::yield_now().await;

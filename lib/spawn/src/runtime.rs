@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
 
-/// How long an idle thread for blocking work stays. tokio gives work to the thread that has waited longest, so with its 10 s,
-/// one job a second would keep ten threads for ever.
+/// How long an idle thread for blocking work stays. tokio gives work to the thread that has waited
+/// longest, so with its 10 s, one job a second would keep ten threads for ever.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(1_200);
 
 /// The least time between two releases of one thread.

@@ -1,4 +1,5 @@
-//! A file of Traefik's file provider, in YAML or TOML, as a flat list of keys and values like that of labels.
+//! A file of Traefik's file provider, in YAML or TOML, as a flat list of keys and values like that
+//! of labels.
 
 use saphyr_parser::{Event, Parser};
 use toml::de::{DeTable, DeValue};

@@ -1,7 +1,7 @@
 //! Orders the claims on one host as Traefik does, and makes its routes.
 //!
-//! Traefik has one list of routers for HTTPS and one for plain HTTP, so each is ordered by itself. A closed claim becomes
-//! a route only where another route would otherwise get its requests.
+//! Traefik has one list of routers for HTTPS and one for plain HTTP, so each is ordered by itself.
+//! A closed claim becomes a route only where another route would otherwise get its requests.
 
 use crate::middleware::is_guarded;
 use crate::outcome::{Conflict, Contested, MadeRoute, Translation};
@@ -158,7 +158,8 @@ impl<'a> Site<'_, 'a> {
         }
     }
 
-    /// Whether a closed claim may be left out: it guards nothing, and all routes around it lead to the same tasks.
+    /// Whether a closed claim may be left out: it guards nothing, and all routes around it lead to
+    /// the same tasks.
     fn is_idle(&self, entry: &Entry<'a>, all: &[Entry<'a>]) -> bool {
         let Some(target) = entry.claim.unguarded_target.filter(|_| entry.claim.verdict.is_err())
         else {
@@ -170,8 +171,8 @@ impl<'a> Site<'_, 'a> {
             && self.own_around(entry).all(|own| (own.service_id, own.spec.port) == target)
     }
 
-    /// The own routes that would get requests of a claim. A router without a host takes nothing from them, unless the host
-    /// is one of the labels too.
+    /// The own routes that would get requests of a claim. A router without a host takes nothing
+    /// from them, unless the host is one of the labels too.
     fn own_around(&self, entry: &Entry<'a>) -> impl Iterator<Item = &OwnRoute<'a>> {
         let is_labelled = entry.claim.term.host.is_some()
             || self.claims.iter().any(|claim| claim.verdict.is_ok());
@@ -206,8 +207,8 @@ impl<'a> Site<'_, 'a> {
                 && entry.may_overlap(other)
         };
         let service_id = match entry.opening() {
-            // The wildcard's own route may be closed for the sake of another of its hosts. So the host gets a copy wherever
-            // the wildcard comes before one of its routers.
+            // The wildcard's own route may be closed for the sake of another of its hosts. So the
+            // host gets a copy wherever the wildcard comes before one of its routers.
             Some(_) if !self.is_named(entry) && !live.iter().any(is_named_below) => return None,
             Some(opening) => {
                 spec.port = opening.port;
@@ -241,7 +242,8 @@ impl<'a> Site<'_, 'a> {
             if is_twin && !self.is_for_old_proxies {
                 route.spec.key.only.is_plain_twin = true;
             } else {
-                // Old proxies can't tell `/api` from `/api/`, so the closed one of the two takes both.
+                // Old proxies can't tell `/api` from `/api/`, so the closed one of the two takes
+                // both.
                 let is_partial =
                     present.spec.options.partial_segment || route.spec.options.partial_segment;
                 if !is_twin && route.spec.is_closed() {
@@ -275,7 +277,8 @@ impl<'a> Site<'_, 'a> {
         Some(Refusal::conflict(format!("it is a route of service `{}`", own.service_name)))
     }
 
-    /// Adds an entry's outcome to the report. The twin of a route, which only redirects plain HTTP, is left out.
+    /// Adds an entry's outcome to the report. The twin of a route, which only redirects plain HTTP,
+    /// is left out.
     fn tell(&self, entry: &Entry<'a>, refusal: Option<Refusal>, out: &mut Translation) {
         if entry.is_redirect || !self.is_named(entry) {
             return;

@@ -1,11 +1,12 @@
 //! Translates Traefik's labels to Shoal's routes. See docs/reference/traefik.md.
 //!
-//! A [`Definitions`] is what one service or one file defines. Sources can refer to each other, so [`translate`] takes those
-//! of a whole cluster together. This crate does no I/O and knows nothing of the store. The store parses the labels of
-//! each service once, and translates them when it is first asked after a change, never while it applies an entry.
+//! A [`Definitions`] is what one service or one file defines. Sources can refer to each other, so
+//! [`translate`] takes those of a whole cluster together. This crate does no I/O and knows nothing
+//! of the store. The store parses the labels of each service once, and translates them when it is
+//! first asked after a change, never while it applies an entry.
 //!
-//! Shoal never serves a request that Traefik would refuse. A router that can't be translated safely therefore keeps its
-//! place in Traefik's order, and refuses the requests that it would have got.
+//! Shoal never serves a request that Traefik would refuse. A router that can't be translated safely
+//! therefore keeps its place in Traefik's order, and refuses the requests that it would have got.
 
 #![forbid(unsafe_code)]
 

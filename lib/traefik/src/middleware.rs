@@ -1,6 +1,7 @@
 //! Traefik's middlewares as the options of a route.
 //!
-//! An error means that the route must not open. So an unknown setting is one, unless it is known to protect nothing.
+//! An error means that the route must not open. So an unknown setting is one, unless it is known to
+//! protect nothing.
 
 use crate::options;
 use crate::rule::{self, Region};
@@ -12,14 +13,15 @@ use shoal_model::route::{ForwardAuth, Host, RegexRedirect, RouteOptions};
 use shoal_model::route_options::{RequestHeader, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Middlewares of one router, with those of its chains. This also ends a chain that contains itself.
+/// Middlewares of one router, with those of its chains. This also ends a chain that contains
+/// itself.
 const MIDDLEWARES_MAX: usize = 16;
 
 const SECOND: &str =
     "it has no effect: of a router's middlewares of this kind, only the first counts";
 
-/// The settings of `headers` that stand for one header of the response. `None`: the label has its value. Of two for the
-/// same header the later one wins.
+/// The settings of `headers` that stand for one header of the response. `None`: the label has its
+/// value. Of two for the same header the later one wins.
 const HEADERS: [(&str, &str, Option<&str>); 9] = [
     ("framedeny", "x-frame-options", Some("DENY")),
     ("contenttypenosniff", "x-content-type-options", Some("nosniff")),
@@ -150,7 +152,8 @@ impl<'a> Effects<'a> {
                 return Err(Refusal::of_label(need("service")?, "this service is not defined"));
             }
             "errors" | "contenttype" if !scope.settings.is_reviewed => self.is_new = true,
-            // Nodes of 0.1.0 may be among the proxies until the labels are reviewed, and know none of what follows.
+            // Nodes of 0.1.0 may be among the proxies until the labels are reviewed, and know none
+            // of what follows.
             _ if !scope.settings.is_reviewed => {}
             "errors" => self.error_pages(scope, middleware, need("service")?),
             "compress" => self.options.compression = options::compression(section, &mut self.notes),
@@ -160,7 +163,8 @@ impl<'a> Effects<'a> {
         Ok(())
     }
 
-    /// Refuses a middleware with a setting that is not supported, and notes those that have no effect.
+    /// Refuses a middleware with a setting that is not supported, and notes those that have no
+    /// effect.
     fn check_settings(
         &mut self,
         scope: &Scope<'a>,
@@ -396,8 +400,8 @@ fn expand<'a>(
     Ok(())
 }
 
-/// The settings of a kind that are honoured, and those that protect nothing and have no effect. `*` stands for all
-/// others.
+/// The settings of a kind that are honoured, and those that protect nothing and have no effect. `*`
+/// stands for all others.
 fn settings_of(
     kind: &str,
     is_reviewed: bool,
@@ -454,7 +458,8 @@ fn repeated(label: &Label) -> Refusal {
     Refusal::of_label(label, "a router can have only one middleware of this kind")
 }
 
-/// Where the usual expressions for a change of the host send `host`. `Some(None)`: nowhere; `None`: it is another one.
+/// Where the usual expressions for a change of the host send `host`. `Some(None)`: nowhere; `None`:
+/// it is another one.
 fn change_of_host(redirect: &RegexRedirect, host: &Host) -> Option<Option<Host>> {
     let without = |text: &str, ends: &[&str]| {
         ends.iter().find_map(|end| text.strip_suffix(end)).map(str::to_owned)

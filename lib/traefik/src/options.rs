@@ -1,7 +1,8 @@
-//! The middlewares that change requests or responses and admit nobody: request headers, CORS, compression, rate limits
-//! and pages for errors.
+//! The middlewares that change requests or responses and admit nobody: request headers, CORS,
+//! compression, rate limits and pages for errors.
 //!
-//! A task may believe a request's header, so one that can't be set closes the route. The others only leave a note.
+//! A task may believe a request's header, so one that can't be set closes the route. The others
+//! only leave a note.
 
 use crate::rule;
 use crate::scope::{Definition, Refusal, Scope};
@@ -52,7 +53,8 @@ pub(crate) fn add_request_header(
     Ok(())
 }
 
-/// The rules of a middleware `headers`. As in Traefik, any of their settings has the proxy answer preflights.
+/// The rules of a middleware `headers`. As in Traefik, any of their settings has the proxy answer
+/// preflights.
 pub(crate) fn cors(section: &Section, stage: Stage) -> Result<Option<Cors>, Refusal> {
     let patterns = section.get("headers.accesscontrolalloworiginlistregex");
     let origin_patterns = list(section, "headers.accesscontrolalloworiginlistregex");

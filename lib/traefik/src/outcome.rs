@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The routes that the labels make, and what users are told about them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Translation {
-    /// The open routes, and the closed ones that keep requests from another route. None has the host and the path of an
-    /// own route.
+    /// The open routes, and the closed ones that keep requests from another route. None has the
+    /// host and the path of an own route.
     pub routes: BTreeMap<RouteKey, MadeRoute>,
     /// The keys of those routes for each service.
     pub keys: BTreeMap<ServiceId, Vec<RouteKey>>,
@@ -23,7 +23,8 @@ pub struct Translation {
 /// One route that the labels make.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MadeRoute {
-    /// The service that it leads to. For a closed route, the one that would otherwise get its requests.
+    /// The service that it leads to. For a closed route, the one that would otherwise get its
+    /// requests.
     pub service_id: ServiceId,
     pub spec: RouteSpec,
     /// For a closed route, the router that closes it.

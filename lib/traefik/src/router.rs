@@ -1,4 +1,5 @@
-//! Judges each router by itself: which requests it claims, and whether a route can serve them as Traefik would.
+//! Judges each router by itself: which requests it claims, and whether a route can serve them as
+//! Traefik would.
 
 use crate::middleware::{Effects, is_guarded};
 use crate::rule::{Region, Term};
@@ -26,7 +27,8 @@ pub(crate) struct Claim<'a> {
     pub(crate) priority: i64,
     pub(crate) ports: Ports,
     pub(crate) verdict: Result<Opening<'a>, Refusal>,
-    /// The tasks to which a closed claim would have led without any guard. It takes nothing from a route to the same tasks.
+    /// The tasks to which a closed claim would have led without any guard. It takes nothing from a
+    /// route to the same tasks.
     pub(crate) unguarded_target: Option<(ServiceId, u16)>,
 }
 
@@ -36,7 +38,8 @@ pub(crate) enum Ports {
     /// Only on entry points that the internet does not reach.
     None,
     Plain,
-    /// It has no setting of TLS and names no port, so it depends on Traefik's settings whether it served HTTPS.
+    /// It has no setting of TLS and names no port, so it depends on Traefik's settings whether it
+    /// served HTTPS.
     Any,
     Secure,
 }
@@ -54,7 +57,8 @@ pub(crate) struct Opening<'a> {
     is_new: bool,
 }
 
-/// The claims of all routers of `source`. Sentences on the labels without an effect are added to `notes`.
+/// The claims of all routers of `source`. Sentences on the labels without an effect are added to
+/// `notes`.
 pub(crate) fn claims<'a>(
     scope: &Scope<'a>,
     source: &'a Definitions,
@@ -91,8 +95,8 @@ pub(crate) fn claims<'a>(
         }
         for term in terms {
             let claim = router.claim(term, &judged);
-            // The router's narrow claim is kept as well, because a route of Shoal's own may replace the claim on the whole
-            // host.
+            // The router's narrow claim is kept as well, because a route of Shoal's own may replace
+            // the claim on the whole host.
             if router.client_certificates().is_some() {
                 claims.push(Claim {
                     region: Region::default(),
@@ -114,7 +118,8 @@ pub(crate) fn claims<'a>(
     claims
 }
 
-/// One claim for each host in place of many closed ones, since the claims of a host are compared in pairs.
+/// One claim for each host in place of many closed ones, since the claims of a host are compared in
+/// pairs.
 fn whole_hosts(mut claims: Vec<Claim<'_>>) -> Vec<Claim<'_>> {
     let mut seen = BTreeSet::new();
     claims.retain(|claim| claim.term.host.as_ref().is_some_and(|host| seen.insert(host)));
@@ -183,7 +188,8 @@ impl<'a> Router<'_, 'a> {
         given.filter(|priority| *priority != 0).unwrap_or(rule_bytes as i64)
     }
 
-    /// Why the router's TLS may ask for certificates of clients. That then holds for its whole host.
+    /// Why the router's TLS may ask for certificates of clients. That then holds for its whole
+    /// host.
     fn client_certificates(&self) -> Option<String> {
         let label = self.section.get("tls.options");
         let name = label.map_or("", |label| &label.value);
@@ -380,8 +386,9 @@ fn read_target<'a>(
     if target.port == 0 { Err(NO_PORT.to_owned().into()) } else { Ok(target) }
 }
 
-/// Closes the claims of one service that 0.1.0 did not open, so that an upgrade opens no route that the user has not
-/// reviewed. The other claims are limited to what the proxies of that version can match.
+/// Closes the claims of one service that 0.1.0 did not open, so that an upgrade opens no route that
+/// the user has not reviewed. The other claims are limited to what the proxies of that version can
+/// match.
 fn keep_to_what_was_open(scope: &Scope<'_>, source: &Definitions, claims: &mut [Claim<'_>]) {
     let has = |claim: &Claim<'_>, key| {
         claim.source.routers.get(claim.router).is_some_and(|section| section.contains_key(key))
@@ -390,7 +397,8 @@ fn keep_to_what_was_open(scope: &Scope<'_>, source: &Definitions, claims: &mut [
         let host = claim.term.host.clone();
         claims.iter().filter(move |other| other.term.host == host)
     };
-    // Version 0.1.0 opened none of a service's routes if it could not honour one router that may have been a guard.
+    // Version 0.1.0 opened none of a service's routes if it could not honour one router that may
+    // have been a guard.
     let closed_all = claims.iter().any(|claim| {
         let is_twin = claim.ports != Ports::Secure
             && others(claim)

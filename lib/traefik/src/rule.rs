@@ -1,7 +1,7 @@
 //! Traefik's rules, as a list of alternatives.
 //!
-//! *Invariant:* the alternatives together match every request that the rule matches. One that matches more than its part
-//! of the rule says so, and never opens a route.
+//! *Invariant:* the alternatives together match every request that the rule matches. One that
+//! matches more than its part of the rule says so, and never opens a route.
 
 use ipnet::IpNet;
 use regex::{Regex, RegexBuilder};
@@ -41,7 +41,8 @@ pub(crate) struct Region {
 #[derive(Debug, Clone, PartialEq)]
 enum HostTest {
     IsNot(Host),
-    /// The text contains the host's name. It is a rule that can't be read, or a name that no route can have.
+    /// The text contains the host's name. It is a rule that can't be read, or a name that no route
+    /// can have.
     IsIn(Arc<str>),
     Matches(Arc<Pattern>),
 }
@@ -54,7 +55,8 @@ struct Pattern {
     compiled: OnceLock<Vec<Regex>>,
 }
 
-/// The alternatives of a rule. One that can't be read has a single one, for all paths of the hosts that it may name.
+/// The alternatives of a rule. One that can't be read has a single one, for all paths of the hosts
+/// that it may name.
 pub(crate) fn terms(rule: &str) -> Vec<Term> {
     let mut parser = Parser { rest: rule };
     let parsed = parser.any(false, 0).filter(|_| parser.rest.trim().is_empty());
@@ -146,7 +148,8 @@ impl Parser<'_> {
     }
 }
 
-/// What both lists match if `needs_both`, and otherwise what either does. `None`: too many alternatives.
+/// What both lists match if `needs_both`, and otherwise what either does. `None`: too many
+/// alternatives.
 fn join(mut first: Vec<Term>, second: Vec<Term>, needs_both: bool) -> Option<Vec<Term>> {
     let count = if needs_both { first.len() * second.len() } else { first.len() + second.len() };
     if count > ROUTES_PER_SERVICE_MAX {
@@ -164,7 +167,8 @@ fn matcher(name: &str, value: &str, is_negated: bool) -> Option<Term> {
     if !name.bytes().all(|byte| byte.is_ascii_alphabetic()) {
         return None;
     }
-    // Traefik takes `PathPrefix`, `pathprefix`, `PATHPREFIX` and `Pathprefix`, and no other spelling.
+    // Traefik takes `PathPrefix`, `pathprefix`, `PATHPREFIX` and `Pathprefix`, and no other
+    // spelling.
     let is = |known: &str| {
         let lower = known.to_ascii_lowercase();
         let title = format!("{}{}", &known[..1], &lower[1..]);
@@ -301,7 +305,8 @@ impl PartialEq for Pattern {
     }
 }
 
-/// An expression for all that Traefik 2's `{name:regex}.example.com` may match. `None`: it is no such template.
+/// An expression for all that Traefik 2's `{name:regex}.example.com` may match. `None`: it is no
+/// such template.
 fn from_template(text: &str) -> Option<String> {
     let (start, variables) = text.split_once('{')?;
     let (_, end) = variables.rsplit_once('}')?;

@@ -1,9 +1,10 @@
-//! The labels that Traefik 2 and 3 know. Traefik drops all labels of a service if one is unknown or has a wrong value.
+//! The labels that Traefik 2 and 3 know. Traefik drops all labels of a service if one is unknown or
+//! has a wrong value.
 
 use crate::section::Label;
 
-/// Each word is a key in lower case. A final `*` stands for any rest. After a colon comes the type of the value: `b` for
-/// a boolean, `n` for a number and `d` for a duration.
+/// Each word is a key in lower case. A final `*` stands for any rest. After a colon comes the type
+/// of the value: `b` for a boolean, `n` for a number and `d` for a duration.
 const GENERAL: &str =
     "docker.network docker.lbswarm:b docker.allownonrunning:b swarm.network swarm.lbswarm:b";
 

@@ -1,4 +1,5 @@
-//! The names that all services and files of a cluster define, and what a name in a router stands for.
+//! The names that all services and files of a cluster define, and what a name in a router stands
+//! for.
 
 use crate::section::{Label, Section, content};
 use crate::source::Definitions;
@@ -75,7 +76,8 @@ pub(crate) struct Definition<'a> {
     pub(crate) section: &'a Section,
 }
 
-/// The definitions of each name. The names in files are apart from those in labels: the flag is set for them.
+/// The definitions of each name. The names in files are apart from those in labels: the flag is set
+/// for them.
 type Names<'a> = BTreeMap<(bool, &'a str), Vec<Definition<'a>>>;
 
 pub(crate) struct Scope<'a> {

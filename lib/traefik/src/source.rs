@@ -9,7 +9,8 @@ use shoal_model::traefik::{TraefikSettings, label_key};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
 use std::collections::BTreeMap;
 
-/// Bytes of all of a service's labels for Traefik, and of all middlewares of a router. Each route may repeat most of them.
+/// Bytes of all of a service's labels for Traefik, and of all middlewares of a router. Each route
+/// may repeat most of them.
 pub(crate) const LABELS_BYTES_MAX: usize = 16 << 10;
 
 /// The routers, services and middlewares of one service's labels, or of one file.
@@ -40,8 +41,8 @@ pub struct Definitions {
 }
 
 impl Definitions {
-    /// Reads the labels of a service and of its containers, of which those of the service win. `None` if it has none
-    /// for Traefik, or has switched them off.
+    /// Reads the labels of a service and of its containers, of which those of the service win.
+    /// `None` if it has none for Traefik, or has switched them off.
     pub fn of_service(id: ServiceId, spec: &ServiceSpec) -> Option<Self> {
         if !spec.has_traefik_labels() {
             return None;
@@ -69,7 +70,8 @@ impl Definitions {
                 source.is_enabled |= label.boolean() == Some(true);
             }
             let mut path = Vec::from_iter(written.splitn(4, '.'));
-            // Within a service, Traefik takes names that differ in case for one, and keeps the first spelling.
+            // Within a service, Traefik takes names that differ in case for one, and keeps the
+            // first spelling.
             if let [_, kind, object, _] = &mut path[..] {
                 let place = (kind.to_ascii_lowercase(), object.to_ascii_lowercase());
                 *object = *spellings.entry(place).or_insert(*object);
@@ -92,7 +94,8 @@ impl Definitions {
         Some(source.with_terms())
     }
 
-    /// Reads a file of Traefik's file provider, in YAML or TOML. `labels` are those of the config that holds it.
+    /// Reads a file of Traefik's file provider, in YAML or TOML. `labels` are those of the config
+    /// that holds it.
     ///
     /// # Errors
     /// The file can't be read.
@@ -178,7 +181,8 @@ fn is_of_http(label: &Label) -> bool {
     label.name.to_ascii_lowercase().starts_with("traefik.http.")
 }
 
-/// Whether `NAME`, `NAME=VALUE` or `PREFIX*` stands for the label. No prefix covers what may be a misspelt guard.
+/// Whether `NAME`, `NAME=VALUE` or `PREFIX*` stands for the label. No prefix covers what may be a
+/// misspelt guard.
 fn covers(pattern: &str, label: &Label) -> bool {
     match (pattern.split_once('='), pattern.strip_suffix('*')) {
         (Some((name, value)), _) => label.name == name && label.value == value,

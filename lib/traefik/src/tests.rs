@@ -1,4 +1,5 @@
-//! Labels as people write them, and the routes that they come to. node/proxy/tests/outside/traefik.rs asks Traefik itself.
+//! Labels as people write them, and the routes that they come to.
+//! node/proxy/tests/outside/traefik.rs asks Traefik itself.
 
 use super::*;
 use shoal_model::route::{RouteOptions, RouteSpec, RouteTls};
@@ -21,8 +22,8 @@ fn reviewed() -> Cluster {
     Cluster { settings, ..Cluster::default() }
 }
 
-/// Each line is a label, and `-NAME` removes one. `r.`, `s.` and `m.` stand for the beginnings of routers, services and
-/// middlewares. The service is enabled and has a port.
+/// Each line is a label, and `-NAME` removes one. `r.`, `s.` and `m.` stand for the beginnings of
+/// routers, services and middlewares. The service is enabled and has a port.
 fn spec(number: usize, lines: &str) -> ServiceSpec {
     let name = format!("s{number}");
     let mut labels = Labels::new();
@@ -59,7 +60,8 @@ impl Cluster {
         translate(&Input { settings: &self.settings, sources, own_routes: own.collect() })
     }
 
-    /// In `routes`, `!` marks a closed route and `+` a guarded one. `expected_reports` is a part of what the user is told.
+    /// In `routes`, `!` marks a closed route and `+` a guarded one. `expected_reports` is a part of
+    /// what the user is told.
     #[track_caller]
     fn check(&self, services: &str, routes: &str, expected_reports: &str) {
         let translation = self.translate(services);

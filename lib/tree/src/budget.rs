@@ -1,7 +1,8 @@
 //! The bound on the work that a Dockerfile and its patterns may ask for.
 //!
-//! Bounds on single words multiply: by the words of an instruction, the instructions, the stages and the platforms. So
-//! everything whose cost the input decides draws on one budget, before it does the work.
+//! Bounds on single words multiply: by the words of an instruction, the instructions, the stages
+//! and the platforms. So everything whose cost the input decides draws on one budget, before it
+//! does the work.
 
 use std::io;
 use std::sync::Arc;
@@ -10,17 +11,19 @@ use tokio_util::sync::CancellationToken;
 
 /// A step is about the comparison of one character. All of them take about a second.
 pub(crate) const STEPS_MAX: usize = 1 << 27;
-/// Bytes that may be kept: values of variables, parsed patterns, and the settings of stages. They are never given back.
+/// Bytes that may be kept: values of variables, parsed patterns, and the settings of stages. They
+/// are never given back.
 const BYTES_MAX: usize = 64 << 20;
-/// Steps that are free for each file that is matched against patterns. Ordinary patterns need a few thousand, so a
-/// context may have any number of files.
+/// Steps that are free for each file that is matched against patterns. Ordinary patterns need a few
+/// thousand, so a context may have any number of files.
 const STEPS_PER_FILE: usize = 1 << 20;
 /// Bytes that one step copies.
 const BYTES_PER_STEP: usize = 8;
 /// The cost of an entry of a list or map on top of its texts.
 pub const ENTRY_BYTES: usize = 32;
 
-/// Steps and bytes that one build may still use. Clones share them. The default is a full budget that nobody cancels.
+/// Steps and bytes that one build may still use. Clones share them. The default is a full budget
+/// that nobody cancels.
 #[derive(Debug, Clone, Default)]
 pub struct Budget(Arc<Spent>);
 

@@ -26,9 +26,11 @@ pub struct Comparison {
     pub old: Root,
     /// An upper directory on `old`. Without one, all of the new tree is searched.
     pub upper: Option<PathBuf>,
-    /// Mounts the new tree. With `upper` that is needed only where overlayfs left content in a lower layer.
+    /// Mounts the new tree. With `upper` that is needed only where overlayfs left content in a
+    /// lower layer.
     pub new: Box<dyn Fn() -> io::Result<Root> + Send>,
-    /// Absolute paths that the runtime creates for its own use. They don't count as changes while they are empty.
+    /// Absolute paths that the runtime creates for its own use. They don't count as changes while
+    /// they are empty.
     pub stubs: Vec<PathBuf>,
 }
 
@@ -44,7 +46,8 @@ impl Comparison {
             None => search.in_new_tree(b"")?,
         };
         search.directory(b"", &top, Some(&self.old.top()?), self.upper.is_none())?;
-        // A container's directory is renamed before its files are removed. If it is still there, none was missed.
+        // A container's directory is renamed before its files are removed. If it is still there,
+        // none was missed.
         if self.upper.as_deref().is_none_or(Path::exists) {
             Ok(())
         } else {
@@ -68,8 +71,8 @@ impl Comparison {
         })
     }
 
-    /// All entries of the new tree. A running container's upper directory must not be mounted a second time, so the two
-    /// are merged here.
+    /// All entries of the new tree. A running container's upper directory must not be mounted a
+    /// second time, so the two are merged here.
     pub fn pack_whole(&self, sink: &mut Sink<'_>) -> io::Result<()> {
         let mut packer = Packer::new(sink);
         let mut directories = BTreeSet::new();
@@ -137,7 +140,8 @@ impl Search<'_> {
         if new.is_dir() || new.is_file() {
             let file = new.open()?;
             whole |= get_xattr(&file, OPAQUE_XATTR)?.is_some_and(|value| value == b"y");
-            // Kernels with these features rename directories and change owners without copying content.
+            // Kernels with these features rename directories and change owners without copying
+            // content.
             let mark: &[u8] = if new.is_dir() {
                 b"trusted.overlay.redirect"
             } else {

@@ -4,16 +4,19 @@ use super::filter::Filter;
 use flate2::bufread::GzDecoder;
 use std::io::{self, BufRead, Cursor, Read};
 
-/// The largest zstd window that is accepted, as a power of two: 128 MiB, the format's own recommendation.
+/// The largest zstd window that is accepted, as a power of two: 128 MiB, the format's own
+/// recommendation.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 /// How many bytes at the start of a stream tell its compression.
 pub const MAGIC_BYTES: u64 = 6;
-/// The most bytes that are decompressed only to reach a checksum. A few bytes can expand without end.
+/// The most bytes that are decompressed only to reach a checksum. A few bytes can expand without
+/// end.
 const REST_BYTES_MAX: u64 = 1 << 30;
 
 /// The content of an archive in any compression that Docker knows.
 ///
-/// The checksum comes last, so the content is known to be sound only once it was read to its end: see [`read_rest`].
+/// The checksum comes last, so the content is known to be sound only once it was read to its end:
+/// see [`read_rest`].
 pub fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let magic = magic(&mut source)?;
     let compression = Compression::of(&magic);
@@ -104,8 +107,8 @@ impl Compression {
     }
 }
 
-/// The members of a gzip stream, one after the other. Like the program `gzip`, it ignores zeros behind the last member:
-/// some tar programs pad their output to whole blocks.
+/// The members of a gzip stream, one after the other. Like the program `gzip`, it ignores zeros
+/// behind the last member: some tar programs pad their output to whole blocks.
 struct Gzip<R> {
     /// `None` at the end of the stream.
     member: Option<GzDecoder<R>>,

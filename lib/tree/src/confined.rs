@@ -1,4 +1,5 @@
-//! The directory of a layer that is being unpacked. It remembers which directories the archive never listed.
+//! The directory of a layer that is being unpacked. It remembers which directories the archive
+//! never listed.
 
 use super::names::path_of;
 use super::root::Root;

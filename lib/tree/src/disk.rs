@@ -12,7 +12,8 @@ pub fn is_disk_full(err: &io::Error) -> bool {
     matches!(err.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
-/// Lets the disk work on a file now, so that a later sync has less to wait for. That sync also reports any failure.
+/// Lets the disk work on a file now, so that a later sync has less to wait for. That sync also
+/// reports any failure.
 #[cfg(target_os = "linux")]
 pub fn start_write_back(file: &std::fs::File) {
     use std::os::fd::AsRawFd as _;

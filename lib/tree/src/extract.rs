@@ -1,7 +1,7 @@
 //! Writes entries into a tree that a hostile container may be changing.
 //!
-//! Any name can turn into a link at any time. Directories are therefore resolved inside the root, the last component is
-//! never followed, and metadata is set by descriptor.
+//! Any name can turn into a link at any time. Directories are therefore resolved inside the root,
+//! the last component is never followed, and metadata is set by descriptor.
 
 use super::names::{normal, path_of};
 use super::pack::Packer;
@@ -39,7 +39,8 @@ pub struct Extractor<'a> {
     root: &'a Root,
     base: &'a Path,
     clash: Clash,
-    /// The directories above the last entry, with their times. Filling a directory changes its time.
+    /// The directories above the last entry, with their times. Filling a directory changes its
+    /// time.
     unfinished: Vec<(PathBuf, (i64, u32))>,
 }
 
@@ -52,7 +53,8 @@ impl<'a> Extractor<'a> {
     /// Writes one entry and its missing parents. An error keeps its kind and names the file.
     pub fn put(&mut self, entry: Entry, data: &mut dyn BufRead) -> io::Result<()> {
         let Some((dir, name)) = self.locate(&entry.path) else { return Ok(()) };
-        // GNU tar stores a file that is named twice as a link to itself. Making room for that would delete the file.
+        // GNU tar stores a file that is named twice as a link to itself. Making room for that would
+        // delete the file.
         if entry.kind == Kind::HardLink && self.locate(&entry.link) == self.locate(&entry.path) {
             return Ok(());
         }
@@ -153,15 +155,15 @@ impl<'a> Extractor<'a> {
             Kind::CharDevice => node(SFlag::S_IFCHR)?,
             Kind::BlockDevice => node(SFlag::S_IFBLK)?,
         }
-        // The container may have swapped the new entry for a program of its own, which must not get this entry's owner and
-        // mode.
+        // The container may have swapped the new entry for a program of its own, which must not get
+        // this entry's owner and mode.
         let made = parent.child(name)?.filter(|made| made.kind() == Some(entry.kind));
         unless_read_only(set_metadata(&made.ok_or(Errno::ESTALE)?, entry))
     }
 }
 
-/// Copies a file to the name `to`, or a directory's content and metadata into the directory `to`. The parent of `to`
-/// must be a trusted directory of the host.
+/// Copies a file to the name `to`, or a directory's content and metadata into the directory `to`.
+/// The parent of `to` must be a trusted directory of the host.
 pub fn copy_tree(from: &Node, to: &Path) -> io::Result<()> {
     let (parent, name) = to.parent().zip(to.file_name()).ok_or(Errno::EINVAL)?;
     copy_as(from, &Root::open(parent)?, name.as_bytes())

@@ -1,4 +1,5 @@
-//! xz and bzip2, undone by the host's programs, as in Docker. No layer is ever stored in these formats.
+//! xz and bzip2, undone by the host's programs, as in Docker. No layer is ever stored in these
+//! formats.
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -10,7 +11,8 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 /// The user and group of a decompressor.
 const NOBODY: u32 = 65534;
 
-/// The output of `PROGRAM -dc`. The reading thread also feeds the program, so `source` may be borrowed.
+/// The output of `PROGRAM -dc`. The reading thread also feeds the program, so `source` may be
+/// borrowed.
 pub(crate) struct Filter<R> {
     program: &'static str,
     source: R,

@@ -6,7 +6,8 @@ use nix::unistd::{Whence, lseek};
 use std::fs::File;
 use std::io;
 
-/// Smaller holes are packed as zeros: they depend on the file system, and not every reader knows sparse entries.
+/// Smaller holes are packed as zeros: they depend on the file system, and not every reader knows
+/// sparse entries.
 const HOLE_BYTES_MIN: i64 = 64 << 20;
 /// Pieces of a sparse file that are packed. The last one takes in all further holes.
 const PIECES_MAX: usize = 65_536;
@@ -39,8 +40,8 @@ fn pieces(file: &File, size: i64) -> io::Result<Vec<(u64, u64)>> {
     Ok(pieces)
 }
 
-/// When a file has more pieces than an archive can list, its remaining holes are written as zeros. That must not turn a
-/// small file into terabytes.
+/// When a file has more pieces than an archive can list, its remaining holes are written as zeros.
+/// That must not turn a small file into terabytes.
 fn check_filling(file: &File, bytes: i64) -> io::Result<()> {
     const GROWTH_MAX: i64 = 64;
     let on_disk = nix::sys::stat::fstat(file)?.st_blocks.saturating_mul(512);

@@ -1,19 +1,21 @@
-//! File trees and tar archives: the only code that reads, writes, copies and compares them. It serves `cp`, layers,
-//! volumes and builds.
+//! File trees and tar archives: the only code that reads, writes, copies and compares them. It
+//! serves `cp`, layers, volumes and builds.
 //!
-//! Entries flow from a source ([`read_archive`], [`Packer`]) to a [`Sink`] ([`TarWriter`], [`Extractor`]). [`mirror`]
-//! makes one tree equal to another that is still in use, on this machine or over a stream. Everything here blocks.
+//! Entries flow from a source ([`read_archive`], [`Packer`]) to a [`Sink`] ([`TarWriter`],
+//! [`Extractor`]). [`mirror`] makes one tree equal to another that is still in use, on this machine
+//! or over a stream. Everything here blocks.
 //!
-//! Only Linux has [`Root`] and all that writes trees. The client, which also runs on macOS, reads the user's files through
-//! [`local`], on both systems.
+//! Only Linux has [`Root`] and all that writes trees. The client, which also runs on macOS, reads
+//! the user's files through [`local`], on both systems.
 //!
 //! # Invariants
 //!
 //! Every tree and every archive is treated as hostile.
 //!
-//! * On a server, the kernel resolves each path inside its [`Root`] (`openat2`), and only regular files and directories are ever
-//!   opened.
-//! * Every count has a bound. Within those bounds, an archive is read as Go's `archive/tar` reads it.
+//! * On a server, the kernel resolves each path inside its [`Root`] (`openat2`), and only regular
+//!   files and directories are ever opened.
+//! * Every count has a bound. Within those bounds, an archive is read as Go's `archive/tar` reads
+//!   it.
 
 pub mod budget;
 pub mod compression;

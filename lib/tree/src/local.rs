@@ -1,7 +1,9 @@
-//! Reads the user's own trees, such as a build's context, with calls that Linux and macOS both have.
+//! Reads the user's own trees, such as a build's context, with calls that Linux and macOS both
+//! have.
 //!
-//! The content may be a stranger's, so no path and no link leaves the [`Root`]. But each name is looked up twice, and a
-//! process that changes the tree meanwhile could have a device opened. A server therefore never uses this module.
+//! The content may be a stranger's, so no path and no link leaves the [`Root`]. But each name is
+//! looked up twice, and a process that changes the tree meanwhile could have a device opened. A
+//! server therefore never uses this module.
 
 use super::names::join;
 use super::pack::{TreeNode, Visit, entry_of, kind_of, one_deeper};
@@ -21,7 +23,8 @@ use std::sync::Arc;
 /// Linux's limit for the links in one path.
 const LINKS_MAX: u32 = 40;
 
-/// An open directory that no path leaves: `..`, absolute names and symbolic links all end inside it.
+/// An open directory that no path leaves: `..`, absolute names and symbolic links all end inside
+/// it.
 #[derive(Debug)]
 pub struct Root(Arc<OwnedFd>);
 
@@ -163,7 +166,8 @@ impl TreeNode for Node {
         let harmless = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
         let file = openat(self.dir(), &self.name, OFlag::O_RDONLY | harmless, Mode::empty())?;
         let now = fstat(&file)?;
-        // An editor that saves a file replaces it, and the size that was found would cut the new one short.
+        // An editor that saves a file replaces it, and the size that was found would cut the new
+        // one short.
         let is_same = kind_of(&now) == self.kind()
             && (self.is_dir()
                 || now.st_ino == self.stat.st_ino

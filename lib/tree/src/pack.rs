@@ -27,7 +27,8 @@ pub trait TreeNode: Sized {
     fn link_target(&self) -> io::Result<Vec<u8>>;
     /// The same file once more.
     fn try_clone(&self) -> io::Result<Self>;
-    /// Visits this file, with an empty path, and then everything below it in the order of names. No link is followed.
+    /// Visits this file, with an empty path, and then everything below it in the order of names. No
+    /// link is followed.
     fn walk(&self, visit: &mut Visit<'_, Self>) -> io::Result<()>;
 }
 
@@ -67,8 +68,8 @@ pub(crate) fn entry_of(node: &impl TreeNode, path: &[u8]) -> io::Result<(Entry, 
         Kind::File => {
             let file = node.open()?;
             entry.size = stat.st_size.cast_unsigned();
-            // The attributes of macOS mean nothing in a container. And a file that is compressed there, or is still in
-            // the cloud, has few blocks without having holes.
+            // The attributes of macOS mean nothing in a container. And a file that is compressed
+            // there, or is still in the cloud, has few blocks without having holes.
             #[cfg(target_os = "linux")]
             {
                 entry.xattrs = super::xattr::portable(&file)?;
@@ -92,7 +93,8 @@ pub(crate) fn entry_of(node: &impl TreeNode, path: &[u8]) -> io::Result<(Entry, 
     Ok((entry, None))
 }
 
-/// Bounds the paths that are kept in memory. An empty file deep in a container has a path of 64 KiB.
+/// Bounds the paths that are kept in memory. An empty file deep in a container has a path of 64
+/// KiB.
 #[derive(Default)]
 pub struct PathBudget(usize);
 

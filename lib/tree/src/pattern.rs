@@ -1,5 +1,5 @@
-//! Wildcards, and the rules of `.dockerignore`. Matching never backtracks: it takes at most the length of the
-//! pattern times that of the text, and draws on a [`Budget`] for that.
+//! Wildcards, and the rules of `.dockerignore`. Matching never backtracks: it takes at most the
+//! length of the pattern times that of the text, and draws on a [`Budget`] for that.
 
 use super::names::{normal, path_of};
 use super::pack::TreeNode;
@@ -36,7 +36,8 @@ impl Glob {
         Self::parse(pattern, true, budget)
     }
 
-    /// Parses a pattern as in a shell's `${NAME#PATTERN}`, where a slash is a character like any other.
+    /// Parses a pattern as in a shell's `${NAME#PATTERN}`, where a slash is a character like any
+    /// other.
     pub fn for_text(pattern: &str, budget: &Budget) -> io::Result<Self> {
         Self::parse(pattern, false, budget)
     }
@@ -175,7 +176,8 @@ fn after_star(star: &Part, text: &str, starts: &[usize]) -> Vec<usize> {
     ends
 }
 
-/// Patterns that exclude paths, and exceptions (`!`). The last one that matches a path or one of its parents decides.
+/// Patterns that exclude paths, and exceptions (`!`). The last one that matches a path or one of
+/// its parents decides.
 #[derive(Debug, Clone, Default)]
 pub struct IgnoreRules {
     rules: Arc<Vec<Rule>>,

@@ -1,4 +1,5 @@
-//! Reads a plain or compressed archive with the same bounds as a layer. The caller decides where its entries go.
+//! Reads a plain or compressed archive with the same bounds as a layer. The caller decides where
+//! its entries go.
 
 use super::compression::{Compression, decompressed, magic, reaches_end, read_rest};
 use super::tarball::{Sink, TarReader};
@@ -15,7 +16,8 @@ pub const LAYER_BYTES_MAX: u64 = 512 << 30;
 
 /// Passes each entry to `sink`. A bad archive is reported as [`io::ErrorKind::InvalidData`].
 ///
-/// A compressed archive is read to its checksum. If that is wrong, `sink` has already got the damaged entries.
+/// A compressed archive is read to its checksum. If that is wrong, `sink` has already got the
+/// damaged entries.
 pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
     let (is_compressed, mut source) = peek(source)?;
     let mut tar = open(&mut source)?;
@@ -44,7 +46,8 @@ pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result
     Ok(())
 }
 
-/// Checks a whole file that [`is_archive`] has turned down: damage to its first bytes may be the reason.
+/// Checks a whole file that [`is_archive`] has turned down: damage to its first bytes may be the
+/// reason.
 ///
 /// # Errors
 /// The file is compressed, and its first GiB of content can't be read or has a wrong checksum.

@@ -16,8 +16,8 @@ const LEVELS_MAX: u32 = 32;
 
 /// Removes a file, or a directory and its content. A missing path is not an error.
 ///
-/// Stack and descriptors are bounded: anything deeper than `LEVELS_MAX` is moved up first. A mount point is never
-/// entered: it ends the removal with `EBUSY`.
+/// Stack and descriptors are bounded: anything deeper than `LEVELS_MAX` is moved up first. A mount
+/// point is never entered: it ends the removal with `EBUSY`.
 ///
 /// # Errors
 /// When a system call fails; part of the content may already be gone.
@@ -46,7 +46,8 @@ fn remove_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes an empty directory, and opens one with content. The kernel reports a mount point before it looks inside.
+/// Removes an empty directory, and opens one with content. The kernel reports a mount point before
+/// it looks inside.
 fn remove_or_open<P: NixPath + ?Sized>(
     parent: BorrowedFd<'_>,
     name: &P,
@@ -99,7 +100,8 @@ impl Tree {
             let free = format!(".removing-{}", self.moved);
             self.moved += 1;
             match renameat(dir, name, &self.top, free.as_str()) {
-                // The tree that is being removed already has an entry of this name, so try the next name.
+                // The tree that is being removed already has an entry of this name, so try the next
+                // name.
                 Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR) => {}
                 other => return other,
             }

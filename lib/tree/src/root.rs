@@ -61,14 +61,16 @@ impl Root {
         Ok(Some(bytes))
     }
 
-    /// Removes a file, or a directory with its content. A link at the end of `path` is not followed.
+    /// Removes a file, or a directory with its content. A link at the end of `path` is not
+    /// followed.
     pub fn remove(&self, path: &Path) -> io::Result<()> {
         let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::EINVAL)?;
         self.follow(parent)?
             .map_or(Ok(()), |parent| super::remove::remove_tree(&parent.by_descriptor().join(name)))
     }
 
-    /// The absolute name of `path` without links. It is only a name: the tree may have changed since.
+    /// The absolute name of `path` without links. It is only a name: the tree may have changed
+    /// since.
     pub fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
         let mut real = PathBuf::from("/");
         let mut links = 0;
@@ -95,7 +97,8 @@ impl Root {
             .mode(mode)
             .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
         loop {
-            // EAGAIN: something was renamed meanwhile, and the kernel could not verify that the path stayed inside.
+            // EAGAIN: something was renamed meanwhile, and the kernel could not verify that the
+            // path stayed inside.
             match openat2(self.fd.as_fd(), path, how) {
                 Err(Errno::EAGAIN | Errno::EINTR) => {}
                 other => return other.map_err(io::Error::from),
@@ -103,8 +106,8 @@ impl Root {
         }
     }
 
-    /// Opens a path with `O_PATH`. If it is missing, it is created with its parents, as a directory or an empty file.
-    /// A dangling link gets its target, inside the root.
+    /// Opens a path with `O_PATH`. If it is missing, it is created with its parents, as a directory
+    /// or an empty file. A dangling link gets its target, inside the root.
     pub fn open_or_create(&self, path: &Path, is_dir: bool) -> io::Result<OwnedFd> {
         self.create_missing(path, is_dir, &mut 0)
     }

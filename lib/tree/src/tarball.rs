@@ -1,10 +1,11 @@
-//! Reads the headers of a tar stream: ustar, GNU and PAX, long names, sparse files, extended attributes.
+//! Reads the headers of a tar stream: ustar, GNU and PAX, long names, sparse files, extended
+//! attributes.
 //!
-//! The `tar` crate parses the header block; the loop around it is here because a hostile archive must meet a bound
-//! before it meets the allocator. Nothing in this module touches the file system.
+//! The `tar` crate parses the header block; the loop around it is here because a hostile archive
+//! must meet a bound before it meets the allocator. Nothing in this module touches the file system.
 //!
-//! Programs that write archives for Docker were tested with Go's `archive/tar`. This reader must take whatever that
-//! one takes, within the bounds below, and find the same files in it.
+//! Programs that write archives for Docker were tested with Go's `archive/tar`. This reader must
+//! take whatever that one takes, within the bounds below, and find the same files in it.
 
 use std::io::{self, BufRead};
 use std::ops::Range;
@@ -14,10 +15,12 @@ use tar::{GnuExtSparseHeader, Header};
 pub(crate) const PATH_BYTES_MAX: usize = 4095;
 /// Maximum bytes of one PAX header, attributes included, or of one GNU header with a long name.
 pub(crate) const PAX_BYTES_MAX: u64 = 1 << 20;
-/// Maximum number of pieces of one sparse file. Go reads maps of up to 1 MiB, and no more pieces fit into those.
+/// Maximum number of pieces of one sparse file. Go reads maps of up to 1 MiB, and no more pieces
+/// fit into those.
 const SPARSE_PIECES_MAX: usize = 1 << 18;
 
-/// The largest major or minor number that a header holds in octal digits. Those of Linux are smaller.
+/// The largest major or minor number that a header holds in octal digits. Those of Linux are
+/// smaller.
 const DEVICE_NUMBER_MAX: u32 = 0o7_777_777;
 
 const BLOCK: usize = 512;
@@ -142,7 +145,8 @@ impl Pending {
         found.map(|(_, value)| value.as_slice()).filter(|value| !value.is_empty())
     }
 
-    /// Whether the records describe a sparse file in a known version. Otherwise its data is taken as it is stored.
+    /// Whether the records describe a sparse file in a known version. Otherwise its data is taken
+    /// as it is stored.
     fn is_sparse(&self) -> bool {
         match (self.pax("GNU.sparse.major"), self.pax("GNU.sparse.minor")) {
             (Some(b"0"), Some(b"0" | b"1")) | (Some(b"1"), Some(b"0")) => true,
@@ -299,7 +303,8 @@ impl<R: BufRead> TarReader<R> {
             let value = pending.pax(field).map_or_else(|| signed_number(bytes), signed_decimal);
             value.ok_or_else(|| self.malformed(field))
         };
-        // The kernel takes the low 32 bits of what Go passes to it, so -2 is the usual id of `nobody`.
+        // The kernel takes the low 32 bits of what Go passes to it, so -2 is the usual id of
+        // `nobody`.
         let uid = number("uid", &old.uid)? as u32;
         let gid = number("gid", &old.gid)? as u32;
         // A directory that has the type of a file may also have data, which is skipped.
@@ -375,7 +380,8 @@ impl<R: BufRead> TarReader<R> {
         Ok(match type_byte {
             // Before ustar a directory was a file whose name ends in a slash.
             0 | b'0' if path.ends_with(b"/") => Kind::Directory,
-            // If such a file were written again, it would be a directory, and its data would be read as further entries.
+            // If such a file were written again, it would be a directory, and its data would be
+            // read as further entries.
             b'7' | b'S' if path.ends_with(b"/") => return Err(self.malformed("path")),
             0 | b'0' | b'7' | b'S' => Kind::File,
             b'1' => Kind::HardLink,
@@ -575,7 +581,8 @@ fn header_path(block: &[u8; BLOCK]) -> Vec<u8> {
     let field = &block[PREFIX];
     let is_time = |time: &[u8]| time[0] == 0 || signed_number(time).is_some();
     let prefix = match &block[MAGIC] {
-        // GNU keeps two times in the place of the prefix, but Go before 1.8 wrote a prefix all the same.
+        // GNU keeps two times in the place of the prefix, but Go before 1.8 wrote a prefix all the
+        // same.
         GNU_MAGIC if field[..24].chunks(12).all(is_time) || !until_nul(field).is_ascii() => &[],
         GNU_MAGIC => field,
         magic if !magic.starts_with(b"ustar\0") => &[],

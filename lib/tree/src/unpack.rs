@@ -1,7 +1,8 @@
 //! Writes the entries of a layer's tar into a directory, in overlayfs' form.
 //!
-//! The archive is hostile until proved otherwise: every path is confined (see `confined`), every count has a bound. Whiteouts become
-//! character devices 0/0, opaque directories get overlayfs' mark.
+//! The archive is hostile until proved otherwise: every path is confined (see `confined`), every
+//! count has a bound. Whiteouts become character devices 0/0, opaque directories get overlayfs'
+//! mark.
 
 use super::read::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
 use crate::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
@@ -99,14 +100,15 @@ pub struct Unpacked {
     /// The layer hides everything below it.
     pub opaque_root: bool,
     pub has_whiteouts: bool,
-    /// Directories that the archive used without listing them: their owner and mode come from the layer below.
+    /// Directories that the archive used without listing them: their owner and mode come from the
+    /// layer below.
     pub implicit: Vec<Vec<u8>>,
     /// Hard links, with their targets, that only a lower layer can satisfy.
     pub lower_links: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// Unpacks `tar` into the directory `root`, which must be empty and exclusively ours. The rest of the stream after the
-/// end marker is left unread.
+/// Unpacks `tar` into the directory `root`, which must be empty and exclusively ours. The rest of
+/// the stream after the end marker is left unread.
 pub fn unpack(
     tar: &mut TarReader<impl BufRead>,
     root: &Path,
@@ -248,7 +250,8 @@ impl Unpacker {
             None => mkdirat(dir, name, mode)?,
             Some(meta) if is_type(&meta, SFlag::S_IFDIR) => self.tree.listed(path),
             Some(meta) => {
-                // A directory in the place of a removed lower one must not show the lower one's content.
+                // A directory in the place of a removed lower one must not show the lower one's
+                // content.
                 opaque = is_whiteout(&meta);
                 self.replace(dir, name, |dir| mkdirat(dir, name, mode))?;
             }
@@ -434,7 +437,8 @@ fn set_metadata_at(dir: &OwnedFd, name: &[u8], entry: &Entry) -> io::Result<()> 
     let gid = Gid::from_raw(entry.gid);
     fchownat(dir, name, Some(uid), Some(gid), AtFlags::AT_SYMLINK_NOFOLLOW)?;
     if entry.kind != Kind::Symlink {
-        // The name was just created in our own directory and is not a link, so following it is harmless.
+        // The name was just created in our own directory and is not a link, so following it is
+        // harmless.
         let mode = Mode::from_bits_truncate(entry.mode);
         fchmodat(dir, name, mode, nix::sys::stat::FchmodatFlags::FollowSymlink)?;
     }

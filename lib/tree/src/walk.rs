@@ -1,4 +1,5 @@
-//! Reads a tree that may change meanwhile. Each name is resolved once, to a descriptor, and never through a link.
+//! Reads a tree that may change meanwhile. Each name is resolved once, to a descriptor, and never
+//! through a link.
 
 use super::names::join;
 use super::pack::{TreeNode, Visit, entry_of, kind_of, one_deeper};
@@ -45,7 +46,8 @@ impl Node {
         format!("/proc/self/fd/{}", self.fd.as_raw_fd()).into()
     }
 
-    /// Opens a regular file or a directory for reading. A pipe might never answer, and a device would be the host's.
+    /// Opens a regular file or a directory for reading. A pipe might never answer, and a device
+    /// would be the host's.
     pub fn open(&self) -> io::Result<File> {
         if !self.is_file() && !self.is_dir() {
             return Err(Errno::EINVAL.into());

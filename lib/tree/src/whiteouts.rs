@@ -1,7 +1,8 @@
-//! Fits an unpacked layer to those below: adds its hard links to them, and removes the whiteouts that overlayfs would show.
+//! Fits an unpacked layer to those below: adds its hard links to them, and removes the whiteouts
+//! that overlayfs would show.
 //!
-//! Overlayfs filters whiteouts only in directories that it merges from several layers. In any other directory they are
-//! listed but cannot be opened, so `ls`, `tar` and `rm -r` fail there.
+//! Overlayfs filters whiteouts only in directories that it merges from several layers. In any other
+//! directory they are listed but cannot be opened, so `ls`, `tar` and `rm -r` fail there.
 
 use super::confined::{is_whiteout, stat};
 use super::names::path_of;
@@ -53,7 +54,8 @@ pub fn remove_unmerged(tree: &Path, lower: &[PathBuf]) -> io::Result<()> {
     Ok(())
 }
 
-/// The layers that contribute to a directory. The search ends at an opaque directory or at any other kind of file.
+/// The layers that contribute to a directory. The search ends at an opaque directory or at any
+/// other kind of file.
 fn merged<'a>(layers: &[&'a PathBuf], path: &Path) -> io::Result<Vec<&'a PathBuf>> {
     let mut found = Vec::new();
     for layer in layers {
@@ -104,8 +106,8 @@ pub fn link_to_lower(tree: &Path, lower: &[PathBuf], path: &[u8], target: &[u8])
     Err(io::Error::other(UnpackError::LinkTarget { path, target }))
 }
 
-/// The directory `path` in `tree`, if every component on the way is a directory and no link. One call of the kernel's
-/// walks the path: it may have two thousand components.
+/// The directory `path` in `tree`, if every component on the way is a directory and no link. One
+/// call of the kernel's walks the path: it may have two thousand components.
 pub fn plain_directory(tree: &Path, path: &Path) -> io::Result<fs::File> {
     let tree = fs::File::open(tree)?;
     let how = OpenHow::new()

@@ -106,7 +106,8 @@ fn record(pax: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     pax.extend([length.to_string().as_bytes(), b" ", key, b"=", value, b"\n"].concat());
 }
 
-/// Runs `fill` on a blocking thread, and streams its entries as an archive. It stops when the receiver is dropped.
+/// Runs `fill` on a blocking thread, and streams its entries as an archive. It stops when the
+/// receiver is dropped.
 pub fn tar_stream(
     fill: impl FnOnce(&mut Sink<'_>) -> io::Result<()> + Send + 'static,
 ) -> mpsc::Receiver<io::Result<Bytes>> {

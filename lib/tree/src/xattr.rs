@@ -9,8 +9,8 @@ use std::os::fd::{AsFd, AsRawFd as _};
 /// The mark that hides a directory's lower layers.
 pub(crate) const OPAQUE_XATTR: &[u8] = b"trusted.overlay.opaque";
 
-/// File capabilities and `user.` attributes travel with a file. Any other, overlayfs' own marks above all, would let an
-/// archive act on the host.
+/// File capabilities and `user.` attributes travel with a file. Any other, overlayfs' own marks
+/// above all, would let an archive act on the host.
 fn is_portable(name: &[u8]) -> bool {
     name == b"security.capability"
         || (name.starts_with(b"user.") && !name.starts_with(b"user.overlay."))

@@ -1,9 +1,10 @@
 //! Macros that declare the API's objects and words, so that each field takes one line.
 
-/// Declares a JSON object as a struct with public fields. Names are in PascalCase, and an absent field is its default.
+/// Declares a JSON object as a struct with public fields. Names are in PascalCase, and an absent
+/// field is its default.
 ///
-/// The fields of the first block are always written. Those of the block `omitempty` are left out while they have their
-/// default value, as Go does for the tag of that name.
+/// The fields of the first block are always written. Those of the block `omitempty` are left out
+/// while they have their default value, as Go does for the tag of that name.
 macro_rules! objects {
     ($($objects:tt)*) => { $crate::define::objects_named! { "PascalCase"; $($objects)* } };
 }
@@ -34,8 +35,8 @@ macro_rules! objects_named {
     )*};
 }
 
-/// Declares an enum whose values are words in JSON, on the command line and in messages. The first is the default, and
-/// `| ""` after it lets the empty text stand for it.
+/// Declares an enum whose values are words in JSON, on the command line and in messages. The first
+/// is the default, and `| ""` after it lets the empty text stand for it.
 macro_rules! words {
     ($($enums:tt)*) => { $crate::define::words_with! { derive(); $($enums)* } };
 }

@@ -1,10 +1,11 @@
 //! Reads JSON by the rules of Go's `encoding/json`, which Docker's clients and daemon rely on.
 //!
-//! Names of fields match without regard to case. A field that is `null` counts as absent, so structs need
-//! `#[serde(default)]`. In a list or a map, `null` is the zero value. The names of a unit enum match without regard to
-//! case, and with `_` for `-`.
+//! Names of fields match without regard to case. A field that is `null` counts as absent, so
+//! structs need `#[serde(default)]`. In a list or a map, `null` is the zero value. The names of a
+//! unit enum match without regard to case, and with `_` for `-`.
 //!
-//! `#[serde(flatten)]` and untagged enums buffer their input, so none of these rules holds inside them.
+//! `#[serde(flatten)]` and untagged enums buffer their input, so none of these rules holds inside
+//! them.
 
 use serde::de::value::StrDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Expected, Unexpected, Visitor};
@@ -132,7 +133,8 @@ impl Position<'_> {
         seed.deserialize(reader).map_err(|err| locate(err, path))
     }
 
-    /// The fields of `object` that are among `names` and not null, under those names. The others are reported.
+    /// The fields of `object` that are among `names` and not null, under those names. The others
+    /// are reported.
     fn known_fields(self, mut object: Map<String, Value>, names: &[&str]) -> Map<String, Value> {
         object.retain(|_, value| !value.is_null());
         let others: Vec<_> =

@@ -1,5 +1,5 @@
-//! The commands of one entry, in one piece of memory: however many there are, the log, the messages to other members and
-//! the disk handle one thing.
+//! The commands of one entry, in one piece of memory: however many there are, the log, the messages
+//! to other members and the disk handle one thing.
 
 use bytes::Bytes;
 use serde::de::{DeserializeSeed, SeqAccess, Visitor};

@@ -1,5 +1,6 @@
-//! Logs one line when a manager stops answering and one when it is back. Raft retries many times a second, so
-//! single failures are not logged. Also remembers what each member has acknowledged, to notice a log that goes back.
+//! Logs one line when a manager stops answering and one when it is back. Raft retries many times a
+//! second, so single failures are not logged. Also remembers what each member has acknowledged, to
+//! notice a log that goes back.
 
 use super::types::{LogId, Vote};
 use parking_lot::{Mutex, MutexGuard};
@@ -38,7 +39,8 @@ struct Silence {
 }
 
 impl Contacts {
-    /// Attempts are tracked instead of failures, so that the silence counts from the first call without an answer.
+    /// Attempts are tracked instead of failures, so that the silence counts from the first call
+    /// without an answer.
     pub(crate) fn calling(&self, id: RaftNodeId, peer: &ManagerPeer) {
         let mut silent = self.lock();
         let silence = silent.entry(id).or_insert_with(|| Silence {

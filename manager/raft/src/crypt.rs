@@ -1,8 +1,10 @@
-//! Encryption of everything that Raft stores: AES-256-GCM, one derived key per file, a counter as nonce.
+//! Encryption of everything that Raft stores: AES-256-GCM, one derived key per file, a counter as
+//! nonce.
 //!
-//! The master key lies beside the node key. A file's own key is HKDF-SHA-256 of the master key and a random salt in
-//! the file's head, so that a nonce can't repeat under one key as long as a file is only ever written forward by the
-//! process that made it, which is how the log and the snapshots work.
+//! The master key lies beside the node key. A file's own key is HKDF-SHA-256 of the master key and
+//! a random salt in the file's head, so that a nonce can't repeat under one key as long as a file
+//! is only ever written forward by the process that made it, which is how the log and the snapshots
+//! work.
 
 use super::disk::Disk;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -22,9 +24,11 @@ pub(crate) const KEY_ID_BYTES: usize = 16;
 pub(crate) const TAG_BYTES: usize = 16;
 /// First byte of the key file: its format.
 const KEY_FORMAT: u8 = 1;
-/// Second byte of the key file: the key itself follows. Other numbers are for keys that are wrapped by another one.
+/// Second byte of the key file: the key itself follows. Other numbers are for keys that are wrapped
+/// by another one.
 const KEY_PLAIN: u8 = 0;
-/// Bytes of the key file. It has no checksum, so any later format must be longer, or it is taken for damage.
+/// Bytes of the key file. It has no checksum, so any later format must be longer, or it is taken
+/// for damage.
 const KEY_FILE_BYTES: usize = 2 + KEY_BYTES;
 
 /// Why a key could not be loaded or created.
@@ -89,7 +93,8 @@ impl RaftKey {
         }
     }
 
-    /// Reads the key file, or makes a new one, mode 0600, if it is missing or damaged. This is for a node that has no log.
+    /// Reads the key file, or makes a new one, mode 0600, if it is missing or damaged. This is for
+    /// a node that has no log.
     ///
     /// # Errors
     /// See [`KeyError`].
@@ -203,7 +208,8 @@ fn nonce(number: u64) -> Nonce {
     Nonce::assume_unique_for_key(bytes)
 }
 
-/// Fresh random bytes for a salt. They never influence behaviour, so that simulation may draw them too.
+/// Fresh random bytes for a salt. They never influence behaviour, so that simulation may draw them
+/// too.
 pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     SystemRandom::new()
@@ -244,8 +250,9 @@ pub fn without_crc(bytes: &[u8]) -> Option<&[u8]> {
     (crc32c(content) == u32::from_le_bytes(*crc)).then_some(content)
 }
 
-/// Whether a file's head, which ends in its checksum, is that of a newer format. `known` are the bytes behind the magic
-/// that name today's format. If the checksum matches with those in place, the disk has changed them.
+/// Whether a file's head, which ends in its checksum, is that of a newer format. `known` are the
+/// bytes behind the magic that name today's format. If the checksum matches with those in place,
+/// the disk has changed them.
 pub(crate) fn is_newer_head(head: &[u8], known: [u8; 2]) -> bool {
     head[8..10] != known && without_crc(&[&head[..8], &known, &head[10..]].concat()).is_none()
 }

@@ -1,7 +1,7 @@
 //! The seam "disk": every byte that Raft stores goes through [`Disk`].
 //!
-//! Production uses [`RealDisk`]. The simulation brings one of its own, in memory, that fails and forgets by seed; its
-//! code is not in this crate.
+//! Production uses [`RealDisk`]. The simulation brings one of its own, in memory, that fails and
+//! forgets by seed; its code is not in this crate.
 
 use shoal_atomic_file::{Durability, state};
 use std::fs::{File, OpenOptions};
@@ -21,8 +21,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Any error from the file system.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes (or replaces) a file, mode 0600, of `zero_bytes` written zeros, not just a hole: a later write then
-    /// changes no metadata, and its sync is one write to the device.
+    /// Makes (or replaces) a file, mode 0600, of `zero_bytes` written zeros, not just a hole: a
+    /// later write then changes no metadata, and its sync is one write to the device.
     ///
     /// # Errors
     /// Any error from the file system, above all when it is full.
@@ -58,7 +58,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Any error from the file system.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Creates or replaces a whole file atomically and durably, and creates its directory if needed.
+    /// Creates or replaces a whole file atomically and durably, and creates its directory if
+    /// needed.
     ///
     /// # Errors
     /// Any error from the file system.
@@ -73,7 +74,8 @@ pub trait Disk: Send + Sync + 'static {
         self.sync_dir(directory)
     }
 
-    /// Like [`Self::replace`], for a small file whose format has no checksum. A real disk keeps one beside it, and a copy.
+    /// Like [`Self::replace`], for a small file whose format has no checksum. A real disk keeps one
+    /// beside it, and a copy.
     ///
     /// # Errors
     /// Any error from the file system.
@@ -81,7 +83,8 @@ pub trait Disk: Send + Sync + 'static {
         self.replace(path, bytes)
     }
 
-    /// Reads a file of [`Self::write_small`], and repairs it if it can. One that is beyond repair reads as empty.
+    /// Reads a file of [`Self::write_small`], and repairs it if it can. One that is beyond repair
+    /// reads as empty.
     ///
     /// # Errors
     /// Any error from the file system.
@@ -146,7 +149,8 @@ pub(crate) fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Deletes a file that could not be finished: on a full disk it would take the room that the next attempt needs.
+/// Deletes a file that could not be finished: on a full disk it would take the room that the next
+/// attempt needs.
 pub(crate) fn remove_unfinished(disk: &dyn Disk, path: &Path) {
     if let Err(err) = disk.remove(path)
         && err.kind() != io::ErrorKind::NotFound

@@ -21,7 +21,8 @@ pub enum LogError {
         #[source]
         err: io::Error,
     },
-    /// Acknowledged entries may be lost, so nothing is repaired here: the manager must join as a new member.
+    /// Acknowledged entries may be lost, so nothing is repaired here: the manager must join as a
+    /// new member.
     #[error("`{path}` is damaged at byte {offset}: {reason}")]
     Damaged {
         path: PathBuf,
@@ -83,8 +84,8 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether the disk has lost or changed something. An I/O error may pass, and bytes that match their checksum but are
-    /// not understood come from a newer binary.
+    /// Whether the disk has lost or changed something. An I/O error may pass, and bytes that match
+    /// their checksum but are not understood come from a newer binary.
     pub const fn is_damage(&self) -> bool {
         match self {
             Self::Damaged { .. }

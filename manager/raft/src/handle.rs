@@ -64,8 +64,8 @@ pub struct RaftHandle {
     pub(crate) inner: Opaque<Inner>,
 }
 
-/// Carries one group of proposals to Raft. One that never ran, since Raft's thread has ended, abandons its waiting
-/// proposals.
+/// Carries one group of proposals to Raft. One that never ran, since Raft's thread has ended,
+/// abandons its waiting proposals.
 struct Carrier(Option<RaftHandle>);
 
 impl Carrier {
@@ -84,7 +84,8 @@ impl Drop for Carrier {
     }
 }
 
-/// An entry under way, which holds back the next one until [`Self::make_way`], or its end, whatever that is.
+/// An entry under way, which holds back the next one until [`Self::make_way`], or its end, whatever
+/// that is.
 struct InFlight<'a>(Option<&'a RaftHandle>);
 
 impl InFlight<'_> {
@@ -129,8 +130,8 @@ pub(crate) struct Inner {
 }
 
 impl RaftHandle {
-    /// Reads the state from disk and takes part in Raft from then on. A member without any data waits for
-    /// [`Self::bootstrap`] or for a leader that adds it.
+    /// Reads the state from disk and takes part in Raft from then on. A member without any data
+    /// waits for [`Self::bootstrap`] or for a leader that adds it.
     ///
     /// # Errors
     /// See [`StartError`]; a damaged log or snapshot is never repaired by guess.
@@ -253,8 +254,8 @@ impl RaftHandle {
         &self.inner.server.roster
     }
 
-    /// Serves one stream of another member: the methods whose names start with `Raft`, but for `RaftJoin` and
-    /// `RaftRejoin`, which are requests to the role manager.
+    /// Serves one stream of another member: the methods whose names start with `Raft`, but for
+    /// `RaftJoin` and `RaftRejoin`, which are requests to the role manager.
     pub fn handle_rpc(&self, peer: Peer, method: Method, stream: RpcStream) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let server = self.inner.server.clone();
@@ -272,8 +273,8 @@ impl RaftHandle {
         })
     }
 
-    /// The state after every entry in this member's log, also after [`Self::shutdown`]. A lost leader may have
-    /// acknowledged entries that this member does not know to be committed.
+    /// The state after every entry in this member's log, also after [`Self::shutdown`]. A lost
+    /// leader may have acknowledged entries that this member does not know to be committed.
     ///
     /// # Errors
     /// An entry can't be read, or a snapshot is being installed.
@@ -322,8 +323,8 @@ impl RaftHandle {
         )
     }
 
-    /// Hands leadership over if this member leads, leaves Raft, and closes the log. Returns once the last byte is on
-    /// disk.
+    /// Hands leadership over if this member leads, leaves Raft, and closes the log. Returns once
+    /// the last byte is on disk.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let inner = &self.inner;
@@ -492,8 +493,9 @@ impl RaftHandle {
         }
     }
 
-    /// Whether a request that has waited since `started` should go on waiting for the leader's lease. Far from the other
-    /// members, the lease lapses between two answers although the majority is there.
+    /// Whether a request that has waited since `started` should go on waiting for the leader's
+    /// lease. Far from the other members, the lease lapses between two answers although the
+    /// majority is there.
     fn may_get_lease(&self, started: Instant) -> bool {
         let timing = self.inner.timing;
         let silence = leadership::majority_silence(&self.metrics());
@@ -584,7 +586,8 @@ impl RaftHandle {
         self.inner.syncs.stats()
     }
 
-    /// Why this member, which has stopped, is worth starting again. `None` if it runs, or must stay stopped.
+    /// Why this member, which has stopped, is worth starting again. `None` if it runs, or must stay
+    /// stopped.
     pub fn restart(&self) -> Option<Restart> {
         self.inner.stop.restart()
     }
@@ -601,8 +604,8 @@ impl RaftHandle {
         acked.is_some_and(|acked| acked.elapsed() < self.inner.timing.silence_max())
     }
 
-    /// Asks a majority whether this member still leads; all callers that arrive while one round is under way share the
-    /// next.
+    /// Asks a majority whether this member still leads; all callers that arrive while one round is
+    /// under way share the next.
     pub(crate) async fn barrier(&self) -> Result<(), ProposeError> {
         self.inner.reads.share(|| self.read_round()).await
     }
@@ -613,7 +616,8 @@ impl RaftHandle {
         }
         let started = Instant::now();
         loop {
-            // A round takes up to two round trips, because it waits for the heartbeat that is under way.
+            // A round takes up to two round trips, because it waits for the heartbeat that is under
+            // way.
             let round = LinearizerOption::from(ReadPolicy::ReadIndex)
                 .with_wait_timeout(self.inner.timing.silence_max());
             let read = self.inner.raft.ensure_linearizable(round);

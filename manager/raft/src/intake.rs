@@ -1,9 +1,10 @@
 //! Gathers proposals: those that come while Raft's thread is busy travel as one entry.
 //!
-//! The first proposal of a group sends a carrier to Raft's thread; those that come before the carrier gets its turn go
-//! with it. Nothing waits for company: on an idle thread every proposal is an entry of its own. Proposals that arrive
-//! while an entry is on its way to a majority are gathered for the next one, because even a small entry costs every
-//! member a round of messages and a disk write. Where that takes longer than [`GATHERING_MAX`], entries are pipelined.
+//! The first proposal of a group sends a carrier to Raft's thread; those that come before the
+//! carrier gets its turn go with it. Nothing waits for company: on an idle thread every proposal is
+//! an entry of its own. Proposals that arrive while an entry is on its way to a majority are
+//! gathered for the next one, because even a small entry costs every member a round of messages and
+//! a disk write. Where that takes longer than [`GATHERING_MAX`], entries are pipelined.
 
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::Version;
@@ -14,8 +15,8 @@ use tokio::sync::oneshot;
 /// Maximum number of commands in one entry.
 pub(crate) const COMMANDS_PER_ENTRY_MAX: usize = 256;
 
-/// Maximum time that an in-flight entry delays the next one. This bounds the latency that a slow disk or a distant
-/// member adds to a write.
+/// Maximum time that an in-flight entry delays the next one. This bounds the latency that a slow
+/// disk or a distant member adds to a write.
 pub(crate) const GATHERING_MAX: Duration = Duration::from_millis(2);
 
 /// Bytes of commands at which an entry is full; one command may be larger.
@@ -64,7 +65,8 @@ impl Intake {
         queue.needs_carrier()
     }
 
-    /// The entry that a carrier took holds nothing back any more; `true`: the caller sends another carrier.
+    /// The entry that a carrier took holds nothing back any more; `true`: the caller sends another
+    /// carrier.
     pub(crate) fn make_way(&self) -> bool {
         let mut queue = self.lock();
         queue.in_flight -= 1;

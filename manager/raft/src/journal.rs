@@ -1,8 +1,8 @@
 //! The log on disk: segments in a row, read once at start and then only appended to.
 //!
-//! The journal is a history of steps (entries, votes, truncations, purges). Nothing in it is ever changed in place;
-//! replaying it yields the current log. A segment starts with the state so far, so that the ones before it can be
-//! deleted as soon as all their entries are in a snapshot.
+//! The journal is a history of steps (entries, votes, truncations, purges). Nothing in it is ever
+//! changed in place; replaying it yields the current log. A segment starts with the state so far,
+//! so that the ones before it can be deleted as soon as all their entries are in a snapshot.
 
 use super::crypt::RaftKey;
 use super::disk::Disk;
@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{io, iter};
 
-/// The log as it stands after playing back the journal. Entries stay in memory until they are purged: followers and
-/// `apply` read them from there, never from the disk.
+/// The log as it stands after playing back the journal. Entries stay in memory until they are
+/// purged: followers and `apply` read them from there, never from the disk.
 #[derive(Debug, Default)]
 pub(crate) struct LogImage {
     pub(crate) entries: VecDeque<Entry>,
@@ -97,8 +97,8 @@ impl LogImage {
 
     /// Rebuilds the log by replaying `segments`.
     ///
-    /// The first segments may be gone, and entries are dropped in the middle of one: so nothing up to the last entry
-    /// that was ever purged counts, and everything behind it is there.
+    /// The first segments may be gone, and entries are dropped in the middle of one: so nothing up
+    /// to the last entry that was ever purged counts, and everything behind it is there.
     fn replay(segments: &[ReadSegment]) -> Result<Self, LogError> {
         let records = segments.iter().flat_map(|segment| &segment.content.records);
         let mut image = Self {
@@ -226,10 +226,12 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Reads the log in `directory` and starts a segment. As a file is only written by the process that made it, the new
-    /// segment takes the place of a last one that is not half full: many starts leave no more files than one.
+    /// Reads the log in `directory` and starts a segment. As a file is only written by the process
+    /// that made it, the new segment takes the place of a last one that is not half full: many
+    /// starts leave no more files than one.
     ///
-    /// `snapshot` is the last entry in the snapshot beside the log. Nothing is written to a log that is damaged.
+    /// `snapshot` is the last entry in the snapshot beside the log. Nothing is written to a log
+    /// that is damaged.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -346,8 +348,8 @@ impl Journal {
     }
 }
 
-/// Fails unless `directory` has a segment or a snapshot. It is for a member that has run before, since an empty directory
-/// opens as an empty log.
+/// Fails unless `directory` has a segment or a snapshot. It is for a member that has run before,
+/// since an empty directory opens as an empty log.
 pub fn require_log(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let names = match disk.list(directory) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -380,7 +382,8 @@ fn check_complete(
     let lacking = [
         index(image.purged).filter(|purged| Some(*purged) > covered),
         index(image.committed).filter(|committed| Some(*committed) > reached),
-        // Only the snapshot that starts a recovered cluster, which has term 0, comes before the first segment.
+        // Only the snapshot that starts a recovered cluster, which has term 0, comes before the
+        // first segment.
         index(snapshot.filter(|id| segments.is_empty() && id.leader_id.term > 0)),
     ];
     match lacking.into_iter().flatten().max() {
@@ -417,8 +420,8 @@ impl ReadSegment {
         iter::once(carried.record()).chain(records.cloned()).collect()
     }
 
-    /// Cuts an incomplete record off, or makes the last one durable: a frame is written only after the sync of the one
-    /// before, so that no other can be in doubt.
+    /// Cuts an incomplete record off, or makes the last one durable: a frame is written only after
+    /// the sync of the one before, so that no other can be in doubt.
     fn complete(&self, disk: &dyn Disk) -> io::Result<()> {
         match (self.content.torn_at, &self.content.last_frame) {
             (Some(at), _) => segment::cut(disk, &self.path, at),

@@ -1,4 +1,5 @@
-//! Tracks the state of Raft: the leader, the members, when a snapshot is due, and whether Raft has stopped.
+//! Tracks the state of Raft: the leader, the members, when a snapshot is due, and whether Raft has
+//! stopped.
 
 use super::Raft;
 use super::log_store::LogStore;
@@ -29,7 +30,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The longest time between two looks. Settings and the cause of a stop change without a signal.
 const REST_MAX: Duration = Duration::from_secs(1);
 
-/// How long ago a majority answered this leader; `None` if it does not lead or no majority ever did.
+/// How long ago a majority answered this leader; `None` if it does not lead or no majority ever
+/// did.
 pub(crate) fn quorum_age(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
     let acked = metrics.last_quorum_acked?;
     Some(acked.elapsed())

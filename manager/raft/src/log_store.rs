@@ -103,8 +103,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        // Persisted with the next write. A manager that restarts with an older value waits for the leader's commit
-        // index, and serves no linearizable read until then.
+        // Persisted with the next write. A manager that restarts with an older value waits for the
+        // leader's commit index, and serves no linearizable read until then.
         self.image().committed = committed;
         Ok(())
     }

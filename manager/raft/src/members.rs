@@ -1,8 +1,9 @@
 //! Changes of Raft's membership and leadership.
 //!
-//! Members come one by one: first as a learner that only receives the log, then as a voter. Both steps are Raft
-//! entries. One voter more or less takes a single entry, because every old majority overlaps every new one. A leader of
-//! Shoal 0.1.0 goes through joint consensus instead, so a log may still hold two sets of voters.
+//! Members come one by one: first as a learner that only receives the log, then as a voter. Both
+//! steps are Raft entries. One voter more or less takes a single entry, because every old majority
+//! overlaps every new one. A leader of Shoal 0.1.0 goes through joint consensus instead, so a log
+//! may still hold two sets of voters.
 
 use super::handle::RaftHandle;
 use super::leadership;
@@ -19,8 +20,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long one attempt waits for a new member to catch up. It is short, because other changes wait for it. The
-/// learner goes on receiving the log until the next attempt.
+/// How long one attempt waits for a new member to catch up. It is short, because other changes wait
+/// for it. The learner goes on receiving the log until the next attempt.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// Longest wait for another member to take over leadership.
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
@@ -111,15 +112,17 @@ impl Consensus for RaftHandle {
     }
 }
 
-/// During joint consensus the old voters still need a majority of their own, so a new one can't stand in for any of
-/// them yet. Not counting it also makes the next leader finish a change that was interrupted.
+/// During joint consensus the old voters still need a majority of their own, so a new one can't
+/// stand in for any of them yet. Not counting it also makes the next leader finish a change that
+/// was interrupted.
 fn is_settled_voter(metrics: &RaftMetrics<TypeConfig>, id: RaftNodeId) -> bool {
     metrics.membership_config.get_joint_config().first().is_some_and(|old| old.contains(&id))
 }
 
 impl RaftHandle {
-    /// Waits until a learner answers in time and has the present log. As a voter that does not, it could cost the quorum.
-    /// openraft's own wait can't tell: it takes any lag below `replication_lag_threshold` for none.
+    /// Waits until a learner answers in time and has the present log. As a voter that does not, it
+    /// could cost the quorum. openraft's own wait can't tell: it takes any lag below
+    /// `replication_lag_threshold` for none.
     async fn caught_up(&self, id: RaftNodeId, peer: &ManagerPeer) -> Result<(), ProposeError> {
         let wanted = self.metrics().last_log_index;
         let mut watched = self.inner.raft.metrics();

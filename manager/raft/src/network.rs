@@ -1,10 +1,12 @@
 //! Raft's messages to other members, over [`Connector`].
 //!
-//! Entries travel on a stream that stays open: requests are sent without waiting for the answers to the ones before,
-//! and answers come back in order. Every wait has a deadline, so that a member that was cut off stalls no other.
+//! Entries travel on a stream that stays open: requests are sent without waiting for the answers to
+//! the ones before, and answers come back in order. Every wait has a deadline, so that a member
+//! that was cut off stalls no other.
 //!
-//! No deadline assumes that members are near each other. The library suggests its heartbeat period and its election
-//! timeout as deadlines, but a round trip may be longer than those, and the library takes late answers too.
+//! No deadline assumes that members are near each other. The library suggests its heartbeat period
+//! and its election timeout as deadlines, but a round trip may be longer than those, and the
+//! library takes late answers too.
 
 use super::contact::Contacts;
 use super::options::Timing;
@@ -38,8 +40,8 @@ type RpcFailure = RPCError<TypeConfig>;
 
 /// Append requests that may be under way to one member.
 const PIPELINE_DEPTH: usize = 32;
-/// Maximum wait for entries that can carry the commit index. Sending the index alone at once would take CPU time from
-/// the caller that waits for the committed write.
+/// Maximum wait for entries that can carry the commit index. Sending the index alone at once would
+/// take CPU time from the caller that waits for the committed write.
 const COMMIT_NEWS_DELAY: Duration = Duration::from_millis(1);
 /// Wait before a member that did not answer is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -138,10 +140,11 @@ impl PeerClient {
         unreachable(err)
     }
 
-    /// Sends a heartbeat, and repeats it on a new stream in each period until any of the copies is answered.
+    /// Sends a heartbeat, and repeats it on a new stream in each period until any of the copies is
+    /// answered.
     ///
-    /// The library sends a member no heartbeat while the last one is under way. Without the copies, one lost packet or a
-    /// long round trip would start an election.
+    /// The library sends a member no heartbeat while the last one is under way. Without the copies,
+    /// one lost packet or a long round trip would start an election.
     async fn heartbeat(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -171,11 +174,12 @@ impl PeerClient {
         self.screen(result, rpc.vote, sent).await
     }
 
-    /// Passes on the answer to a request that was `sent` under `vote`, unless it shows that the member's log has gone
-    /// back. Such a member may have forgotten a vote too, so it is told to stop, and counts as unreachable.
+    /// Passes on the answer to a request that was `sent` under `vote`, unless it shows that the
+    /// member's log has gone back. Such a member may have forgotten a vote too, so it is told to
+    /// stop, and counts as unreachable.
     ///
-    /// One of two members is filled again instead. It could not heal without a quorum, and no other can have been elected
-    /// without this leader's vote.
+    /// One of two members is filled again instead. It could not heal without a quorum, and no other
+    /// can have been elected without this leader's vote.
     async fn screen(
         &self,
         answer: AppendResult<TypeConfig>,
@@ -416,13 +420,15 @@ struct AppendSession<'s, S> {
     client: &'s mut PeerClient,
     /// `None` once all requests were taken.
     input: Option<S>,
-    /// Opened with the first request, never before: the library waits out its back-off inside `input`, so that a member
-    /// that refuses streams would be asked again and again without a pause.
+    /// Opened with the first request, never before: the library waits out its back-off inside
+    /// `input`, so that a member that refuses streams would be asked again and again without a
+    /// pause.
     stream: Option<(RpcSender, RpcReceiver)>,
     held: Option<Held>,
     /// The oldest comes first.
     under_way: VecDeque<Sent>,
-    /// When the last answer came. A request's time counts from then, because it has waited behind the earlier ones.
+    /// When the last answer came. A request's time counts from then, because it has waited behind
+    /// the earlier ones.
     answered_at: Instant,
     /// Answers that came as one.
     matching: VecDeque<Option<LogId>>,
@@ -432,8 +438,8 @@ struct AppendSession<'s, S> {
 type Answer<'s, S> =
     Option<(Result<AppendResult<TypeConfig>, RpcFailure>, Option<AppendSession<'s, S>>)>;
 
-/// Sends any pending requests and waits for the next answer. After a failure, a conflict or a higher vote the stream is
-/// dropped, and with it the answers to whatever is still under way.
+/// Sends any pending requests and waits for the next answer. After a failure, a conflict or a
+/// higher vote the stream is dropped, and with it the answers to whatever is still under way.
 async fn next_answer<S>(session: Option<AppendSession<'_, S>>) -> Answer<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -461,7 +467,8 @@ impl<S> AppendSession<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    /// The next answer; `None` when everything that was sent is answered and nothing is left to send.
+    /// The next answer; `None` when everything that was sent is answered and nothing is left to
+    /// send.
     async fn advance(&mut self) -> Result<Option<AppendResult<TypeConfig>>, RpcFailure> {
         loop {
             if let Some(matching) = self.matching.pop_front() {
@@ -491,7 +498,8 @@ where
         }
     }
 
-    /// Sends a request, or holds it back if it only carries the commit index, which the next one carries too.
+    /// Sends a request, or holds it back if it only carries the commit index, which the next one
+    /// carries too.
     async fn take(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), RpcFailure> {
         let mut covered = Vec::new();
         let mut until = Instant::now() + COMMIT_NEWS_DELAY;
@@ -578,7 +586,8 @@ fn command_bytes(request: &AppendEntriesRequest<TypeConfig>) -> usize {
 fn append_result(reply: AppendReply) -> Result<AppendResult<TypeConfig>, RpcFailure> {
     match reply {
         AppendReply::Matching(id) => Ok(Ok(wire::log_id_from_wire(id))),
-        // The wire has no place for a hint, so the leader finds the last matching entry by binary search.
+        // The wire has no place for a hint, so the leader finds the last matching entry by binary
+        // search.
         AppendReply::Conflict(id) => {
             Ok(Err(AppendError::Conflict { log_id: id.into(), hint: None }))
         }

@@ -14,21 +14,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes of commands since the last snapshot that call for the next one before its time: 32 MiB, or as many as the last
-/// snapshot has where that is more, so that snapshots never write more than the log does.
+/// Bytes of commands since the last snapshot that call for the next one before its time: 32 MiB, or
+/// as many as the last snapshot has where that is more, so that snapshots never write more than the
+/// log does.
 pub(crate) const LOG_BYTES_BEFORE_SNAPSHOT: usize = 32 << 20;
 
-/// Bytes of commands that are kept although a snapshot covers them, for members that lag a little: 8 MiB.
+/// Bytes of commands that are kept although a snapshot covers them, for members that lag a little:
+/// 8 MiB.
 pub(crate) const LOG_BYTES_KEPT: usize = 8 << 20;
 /// Entries that stay in the log after a snapshot, unless the cluster sets another number.
 pub(crate) const LOG_ENTRIES_KEPT: u64 = 1_000;
 
-/// Shortest time between two snapshots, unless [`LOG_BYTES_BEFORE_SNAPSHOT`] is passed: under a load of writes they
-/// would cost more than the writes.
+/// Shortest time between two snapshots, unless [`LOG_BYTES_BEFORE_SNAPSHOT`] is passed: under a
+/// load of writes they would cost more than the writes.
 pub(crate) const SNAPSHOT_SPACING: Duration = Duration::from_secs(5);
 
-/// Raft's times. A leader that is silent for `election_max` plus a random time between `election_min` and
-/// `election_max` is replaced; a leader that can't reach a majority for `election_max` takes no more writes.
+/// Raft's times. A leader that is silent for `election_max` plus a random time between
+/// `election_min` and `election_max` is replaced; a leader that can't reach a majority for
+/// `election_max` takes no more writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
     /// The time between two heartbeats of the leader.
@@ -37,8 +40,8 @@ pub struct Timing {
     pub election_min: Duration,
     /// Longest random part of an election timeout, and the leader's lease.
     pub election_max: Duration,
-    /// A proposal that was accepted while there was a majority is given up, outcome unknown, after this time without
-    /// one.
+    /// A proposal that was accepted while there was a majority is given up, outcome unknown, after
+    /// this time without one.
     pub give_up: Duration,
 }
 
@@ -68,20 +71,22 @@ impl Timing {
         }
     }
 
-    /// How long the answer to a short message may take, a new connection included. A member with a slow disk or a long
-    /// way is not a dead one.
+    /// How long the answer to a short message may take, a new connection included. A member with a
+    /// slow disk or a long way is not a dead one.
     pub(crate) fn answer_deadline(&self) -> Duration {
         (self.election_max * 4).max(Duration::from_secs(1))
     }
 
-    /// A member that has answered nothing that was sent within this time counts as unreachable. A leader for which that
-    /// is true of a majority has probably been replaced where it can't see it.
+    /// A member that has answered nothing that was sent within this time counts as unreachable. A
+    /// leader for which that is true of a majority has probably been replaced where it can't see
+    /// it.
     pub(crate) fn silence_max(&self) -> Duration {
         self.election_max * 2
     }
 
-    /// The longest round trip to a new voter. The leader's lease counts from the moment a heartbeat is sent, so with a
-    /// round trip of `election_max` it would have ended before each answer, and nothing could be written any more.
+    /// The longest round trip to a new voter. The leader's lease counts from the moment a heartbeat
+    /// is sent, so with a round trip of `election_max` it would have ended before each answer, and
+    /// nothing could be written any more.
     pub(crate) fn round_trip_max(&self) -> Duration {
         self.election_max * 2 / 3
     }
@@ -103,7 +108,8 @@ impl Timing {
             purge_batch_size: 256,
             max_payload_entries: 1_024,
             enable_pre_vote: Some(true),
-            // The library learns of a log that has gone back only where it may fill it again: see `PeerClient::screen`.
+            // The library learns of a log that has gone back only where it may fill it again: see
+            // `PeerClient::screen`.
             allow_log_reversion: Some(true),
             // A restarted leader must be elected again: others may have gone on.
             enable_leader_restore: Some(false),

@@ -1,10 +1,12 @@
 //! Two files beside the segments that reveal a log which has lost its end.
 //!
-//! A log whose last frames are zeros, or whose last segment is gone, looks like one that never had them. So the writer
-//! notes its position in `progress` after each sync. That file is synced only when a segment begins: after a power cut it
-//! may lag behind the log, but it is never ahead of it. Without the file, or with a damaged one, the log is taken as it is.
+//! A log whose last frames are zeros, or whose last segment is gone, looks like one that never had
+//! them. So the writer notes its position in `progress` after each sync. That file is synced only
+//! when a segment begins: after a power cut it may lag behind the log, but it is never ahead of it.
+//! Without the file, or with a damaged one, the log is taken as it is.
 //!
-//! If `progress` has gone back together with the log, only a leader can tell. Its word is kept as the empty file `lost`.
+//! If `progress` has gone back together with the log, only a leader can tell. Its word is kept as
+//! the empty file `lost`.
 //!
 //! ```text
 //! progress:  segment number u64 | frames u64 | next index u64 | the segment's salt 32 | crc u32
@@ -66,19 +68,22 @@ pub(crate) fn check(
     let Some(found) = found.filter(|found| found.segment >= noted.segment) else {
         return Err(LogError::Missing { path: directory.join(segment::file_name(noted.segment)) });
     };
-    // A start may rewrite the last segment with a new salt and fewer frames. Later frames may drop entries.
+    // A start may rewrite the last segment with a new salt and fewer frames. Later frames may drop
+    // entries.
     let is_short = found.extent.salt == noted.extent.salt
         && (found.extent.frames, found.next_index) < (noted.extent.frames, noted.next_index);
     if is_short { Err(LogError::Shortened { path }) } else { Ok(()) }
 }
 
-/// Records that a leader misses an entry which this member has acknowledged. The log never opens again.
+/// Records that a leader misses an entry which this member has acknowledged. The log never opens
+/// again.
 pub(crate) fn note_loss(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     disk.create(&directory.join(LOST_NAME), 0)?;
     disk.sync_dir(directory)
 }
 
-/// The writing end of `progress`. An old position is still true, so the log goes on if this file fails.
+/// The writing end of `progress`. An old position is still true, so the log goes on if this file
+/// fails.
 pub(crate) struct ProgressFile(Option<Box<dyn DiskFile>>);
 
 impl ProgressFile {

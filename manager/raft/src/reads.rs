@@ -1,9 +1,11 @@
-//! Linearizable reads: readers that come at the same time share one round of questions to the other members.
+//! Linearizable reads: readers that come at the same time share one round of questions to the other
+//! members.
 //!
-//! Every round is a real one (Raft's read index). A leader's lease would save it, but can't be trusted here: a member
-//! that restarts within the lease has forgotten what it promised the leader and may vote for another one, and a
-//! virtual machine that was paused wakes up with a clock that says its lease is still good. Sharing makes rounds as
-//! cheap as a lease for many readers at a time, and assumes nothing about clocks.
+//! Every round is a real one (Raft's read index). A leader's lease would save it, but can't be
+//! trusted here: a member that restarts within the lease has forgotten what it promised the leader
+//! and may vote for another one, and a virtual machine that was paused wakes up with a clock that
+//! says its lease is still good. Sharing makes rounds as cheap as a lease for many readers at a
+//! time, and assumes nothing about clocks.
 
 use shoal_store::consensus::ProposeError;
 use std::future::Future;
@@ -32,8 +34,9 @@ impl Default for Finished {
 }
 
 impl ReadRounds {
-    /// Returns the result of a round that began after this call, whether this caller or another ran it. A round that is
-    /// under way already proves nothing: a write may have been acknowledged elsewhere since it began.
+    /// Returns the result of a round that began after this call, whether this caller or another ran
+    /// it. A round that is under way already proves nothing: a write may have been acknowledged
+    /// elsewhere since it began.
     pub(crate) async fn share<F>(&self, round: impl FnOnce() -> F) -> Result<(), ProposeError>
     where
         F: Future<Output = Result<(), ProposeError>>,

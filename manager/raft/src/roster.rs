@@ -1,8 +1,9 @@
 //! Decides whose Raft messages this member accepts.
 //!
-//! The newest membership in the member's own log decides, committed or not. Two kinds of members can't rely on that. A
-//! new one replays old memberships, so it goes by its node's list of managers until the log names it. One that lags may
-//! not know the new leader, so it asks the managers that it knows, and believes the one with the newest log.
+//! The newest membership in the member's own log decides, committed or not. Two kinds of members
+//! can't rely on that. A new one replays old memberships, so it goes by its node's list of managers
+//! until the log names it. One that lags may not know the new leader, so it asks the managers that
+//! it knows, and believes the one with the newest log.
 
 use super::Raft;
 use super::journal::LogImage;
@@ -102,7 +103,8 @@ impl Roster {
         self.trusted.send_if_modified(|old| std::mem::replace(old, trusted) != *old);
     }
 
-    /// The managers whose word counts: those of the node's list, and those of this member's log once that names it.
+    /// The managers whose word counts: those of the node's list, and those of this member's log
+    /// once that names it.
     fn witnesses(&self, outside: &ExternalKnowledge) -> BTreeSet<ManagerPeer> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -111,7 +113,8 @@ impl Roster {
         members.chain(&outside.listed).cloned().collect()
     }
 
-    /// The answer to [`Method::RaftMembers`]. Raft's core is asked, because its metrics trail its log.
+    /// The answer to [`Method::RaftMembers`]. Raft's core is asked, because its metrics trail its
+    /// log.
     pub(crate) async fn own_members(&self) -> Option<Members> {
         let log = Arc::clone(&self.log);
         let read = self.raft.with_raft_state(move |state| {

@@ -1,8 +1,10 @@
-//! Where Raft runs: in production on one thread of its own with real-time priority, in simulation on the caller's runtime.
+//! Where Raft runs: in production on one thread of its own with real-time priority, in simulation
+//! on the caller's runtime.
 //!
-//! Elections are decided by timers of tens of milliseconds. On a machine whose cores are busy an ordinary thread gets
-//! its turn hundreds of milliseconds late, so that a healthy leader would look dead. The control port's socket belongs
-//! on the same thread: a heartbeat that waits in the transport is as late as one that was never sent.
+//! Elections are decided by timers of tens of milliseconds. On a machine whose cores are busy an
+//! ordinary thread gets its turn hundreds of milliseconds late, so that a healthy leader would look
+//! dead. The control port's socket belongs on the same thread: a heartbeat that waits in the
+//! transport is as late as one that was never sent.
 
 use super::error::StartError;
 use super::types::Rt;
@@ -27,8 +29,8 @@ pub enum Priority {
 /// Sets the priority of the calling thread.
 pub type SetPriority = fn(Priority) -> io::Result<()>;
 
-/// A thread with a tokio runtime, for Raft and the sockets of the control port. Clones are the same thread; it ends
-/// when [`RaftRuntime::stop`] is called or the last clone is dropped.
+/// A thread with a tokio runtime, for Raft and the sockets of the control port. Clones are the same
+/// thread; it ends when [`RaftRuntime::stop`] is called or the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct RaftRuntime(Arc<Thread>);
 
@@ -41,8 +43,8 @@ struct Thread {
 }
 
 impl RaftRuntime {
-    /// Starts the thread. Without the permission for real-time priority it runs at an ordinary one and says so in the
-    /// log.
+    /// Starts the thread. Without the permission for real-time priority it runs at an ordinary one
+    /// and says so in the log.
     ///
     /// # Errors
     /// [`StartError::Thread`] when the system gives no thread.
@@ -72,12 +74,14 @@ impl RaftRuntime {
         })))
     }
 
-    /// Returns a handle for spawning onto Raft's thread, where the control port's endpoint must be bound.
+    /// Returns a handle for spawning onto Raft's thread, where the control port's endpoint must be
+    /// bound.
     pub fn handle(&self) -> &Handle {
         &self.0.handle
     }
 
-    /// Ends the thread and everything that runs on it, and waits for that. Not to be called on the thread itself.
+    /// Ends the thread and everything that runs on it, and waits for that. Not to be called on the
+    /// thread itself.
     pub fn stop(&self) {
         drop(self.0.stop.lock().take());
         let join = self.0.join.lock().take();
@@ -164,7 +168,8 @@ impl Executor {
         if !self.has_threads() {
             return work();
         }
-        // Through a task on the caller's runtime: a thread inherits the priority of the one that starts it.
+        // Through a task on the caller's runtime: a thread inherits the priority of the one that
+        // starts it.
         let done = spawn_on(&self.caller, async move { spawn_blocking(work).await });
         done.await.map_err(io::Error::other)?.map_err(io::Error::other)?
     }
@@ -180,7 +185,8 @@ fn enter_realtime(name: &'static str, set_priority: SetPriority) {
     }
 }
 
-/// Helper threads of the runtime are started by the real-time thread and would inherit its priority.
+/// Helper threads of the runtime are started by the real-time thread and would inherit its
+/// priority.
 fn leave_realtime(set_priority: SetPriority) {
     if let Err(err) = set_priority(Priority::Normal) {
         tracing::debug!(?err, "a helper thread keeps the priority of its parent");

@@ -4,11 +4,13 @@
 //! head, one block:  "SHOALLOG" | format 1 | cipher 1 | 6 zeros | number u64 | size u64 | salt 32 | key id 16 | crc u32
 //! frame, blocks:    "SFRM" | number u64 | body length u32 | crc u32 | sealed: body, zeros up to a block's end
 //! ```
-//! A block has 512 bytes, which devices write as a whole, and a frame fills whole blocks of its own, so that no write
-//! ever touches a block that holds acknowledged entries. A frame is what one sync makes durable, and the next one is
-//! written only after that sync: so at most one frame, the last, can be incomplete after a crash, and then nothing that
-//! was acknowledged is in it. Everything else that does not read back is damage, and is never cut off silently. Every
-//! block of a frame ends in sealed bytes, so that one that never reached the disk, and is zeros, is recognisable.
+//! A block has 512 bytes, which devices write as a whole, and a frame fills whole blocks of its
+//! own, so that no write ever touches a block that holds acknowledged entries. A frame is what one
+//! sync makes durable, and the next one is written only after that sync: so at most one frame, the
+//! last, can be incomplete after a crash, and then nothing that was acknowledged is in it.
+//! Everything else that does not read back is damage, and is never cut off silently. Every block of
+//! a frame ends in sealed bytes, so that one that never reached the disk, and is zeros, is
+//! recognisable.
 
 use super::crypt::{
     FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random,
@@ -49,7 +51,8 @@ pub(crate) fn parse_file_name(name: &str) -> Option<u64> {
     (digits.len() == 16).then(|| u64::from_str_radix(digits, 16).ok()).flatten()
 }
 
-/// The size of a segment that has room for frames with bodies of these lengths, and for nothing else.
+/// The size of a segment that has room for frames with bodies of these lengths, and for nothing
+/// else.
 pub(crate) fn size_for(bodies: &[usize]) -> u64 {
     let frames = bodies.iter().map(|bytes| frame_bytes(*bytes));
     (BLOCK_BYTES + frames.sum::<usize>()) as u64
@@ -85,8 +88,8 @@ pub(crate) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Makes segment `number` with a size of `size` bytes, which begins with `first`. It is durable before it has its
-    /// name, and takes the place of an older segment of that number.
+    /// Makes segment `number` with a size of `size` bytes, which begins with `first`. It is durable
+    /// before it has its name, and takes the place of an older segment of that number.
     pub(crate) fn create(
         disk: &dyn Disk,
         directory: &Path,
@@ -220,7 +223,8 @@ pub(crate) fn read(
                 let end = at + frame_bytes(body_bytes);
                 let (head, rest) = bytes[at..end].split_at_mut(FRAME_HEAD_BYTES);
                 let Some(plain) = file_key.open(next_frame, head, rest) else {
-                    // The frame is encrypted in place, so what was read is gone: look at the file once more.
+                    // The frame is encrypted in place, so what was read is gone: look at the file
+                    // once more.
                     let again = disk
                         .open(path)
                         .and_then(|file| read_all(&*file))
@@ -249,7 +253,8 @@ pub(crate) fn read(
     Ok(SegmentContent { records, torn_at, last_frame, extent: Extent { salt, frames: next_frame } })
 }
 
-/// Overwrites an incomplete last frame with zeros, so that its segment reads as complete from now on.
+/// Overwrites an incomplete last frame with zeros, so that its segment reads as complete from now
+/// on.
 pub(crate) fn cut(disk: &dyn Disk, path: &Path, at: u64) -> io::Result<()> {
     let mut file = disk.open(path)?;
     let len = file.len()?;
@@ -266,8 +271,9 @@ pub(crate) fn cut(disk: &dyn Disk, path: &Path, at: u64) -> io::Result<()> {
 
 /// Writes the last frame again and syncs it, so that what was read is on the device.
 ///
-/// The process before may have died before the sync, or its sync may have failed: the system still shows the frame, and
-/// loses it with its power. After a failed sync another one does nothing, as the kernel takes the pages for clean.
+/// The process before may have died before the sync, or its sync may have failed: the system still
+/// shows the frame, and loses it with its power. After a failed sync another one does nothing, as
+/// the kernel takes the pages for clean.
 pub(crate) fn make_durable(disk: &dyn Disk, path: &Path, frame: Range<u64>) -> io::Result<()> {
     let mut file = disk.open(path)?;
     let len = usize::try_from(frame.end - frame.start).map_err(io::Error::other)?;
@@ -363,8 +369,8 @@ fn later_frame(bytes: &[u8], at: usize, number: u64) -> bool {
     })
 }
 
-/// Whether some block of an interrupted write never reached the disk: the file was zeros before. Sealed bytes have no
-/// such block, so that a flipped bit is never taken for an interrupted write.
+/// Whether some block of an interrupted write never reached the disk: the file was zeros before.
+/// Sealed bytes have no such block, so that a flipped bit is never taken for an interrupted write.
 fn is_torn(bytes: &[u8], at: usize, end: usize, number: u64) -> bool {
     if later_frame(bytes, at, number) {
         return false;

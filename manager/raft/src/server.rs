@@ -186,10 +186,12 @@ impl Server {
         Ok(sender.finish().await?)
     }
 
-    /// The vote of the leader that this member follows, if `candidate` stands for the very next term.
+    /// The vote of the leader that this member follows, if `candidate` stands for the very next
+    /// term.
     ///
-    /// A candidate to which a leader has handed over says only that, and not which leader it was. It always stands for the
-    /// term after that leader's, so a late request can't override the lease of a newer leader.
+    /// A candidate to which a leader has handed over says only that, and not which leader it was.
+    /// It always stands for the term after that leader's, so a late request can't override the
+    /// lease of a newer leader.
     fn leader_before(&self, candidate: &Vote) -> Option<Vote> {
         let own = self.raft.metrics().borrow_watched().vote;
         let is_next = own.leader_id.term.checked_add(1) == Some(candidate.leader_id.term);

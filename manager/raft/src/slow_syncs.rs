@@ -1,7 +1,7 @@
 //! Counts and logs slow syncs of the Raft log.
 //!
-//! The writer only notes times. A thread of ordinary priority does the logging, because it must speak while the writer
-//! is stalled, and because the daemon's log may be on the same disk.
+//! The writer only notes times. A thread of ordinary priority does the logging, because it must
+//! speak while the writer is stalled, and because the daemon's log may be on the same disk.
 
 use super::error::StartError;
 use parking_lot::{Mutex, MutexGuard};

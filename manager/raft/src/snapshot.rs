@@ -1,11 +1,12 @@
-//! A snapshot on disk: one encrypted file, written beside the last one and put in its place by a rename.
+//! A snapshot on disk: one encrypted file, written beside the last one and put in its place by a
+//! rename.
 //!
 //! ```text
 //! head:  "SHOALSNP" | format 1 | cipher 1 | 6 zeros | salt 32 | key id 16 | crc u32
 //! part:  length u32 | sealed: kind u8, bytes
 //! ```
-//! Parts are the meta data, then the pages of the state, then an end that counts them: a file that was cut anywhere
-//! does not read as complete.
+//! Parts are the meta data, then the pages of the state, then an end that counts them: a file that
+//! was cut anywhere does not read as complete.
 
 use super::crypt::{
     FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random,
@@ -147,8 +148,8 @@ pub(crate) fn adopt(disk: &dyn Disk, directory: &Path, finished: &Path) -> io::R
     disk.sync_dir(directory)
 }
 
-/// Copies the current snapshot, which ends at `index`, and deletes all but the `kept` newest copies. A rename would
-/// leave a moment without a snapshot.
+/// Copies the current snapshot, which ends at `index`, and deletes all but the `kept` newest
+/// copies. A rename would leave a moment without a snapshot.
 pub(crate) fn keep_old(
     disk: &dyn Disk,
     directory: &Path,

@@ -43,7 +43,8 @@ pub(crate) struct Files {
     pub(crate) directory: PathBuf,
     pub(crate) key: RaftKey,
     pub(crate) executor: Executor,
-    /// Last entry in the current snapshot. A builder that was overtaken by a received snapshot must not replace it.
+    /// Last entry in the current snapshot. A builder that was overtaken by a received snapshot must
+    /// not replace it.
     newest: Arc<Mutex<Option<LogId>>>,
     /// Size of the last snapshot that was made or received since the start.
     snapshot_bytes: Arc<AtomicUsize>,
@@ -290,7 +291,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
             Err(err) if err.is_damage() => err,
             Err(err) => return Err(io::Error::other(chain(&err))),
         };
-        // A leader reads its snapshot for a member that has no log, so it could not be spared just now.
+        // A leader reads its snapshot for a member that has no log, so it could not be spared just
+        // now.
         tracing::error!(err = chain(&damage), "writing the snapshot anew; the disk may be failing");
         self.get_snapshot_builder().await.build_snapshot().await.map(Some)
     }

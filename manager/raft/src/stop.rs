@@ -16,7 +16,8 @@ struct Cause {
 /// Why a manager that has stopped is worth starting again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restart {
-    /// The file system was full. The manager acknowledged no failed write, and its successful writes are intact.
+    /// The file system was full. The manager acknowledged no failed write, and its successful
+    /// writes are intact.
     NoRoom,
     /// The leader has found that the log has gone back. The next start reports that as damage.
     LogLost,

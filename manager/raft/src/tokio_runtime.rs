@@ -1,4 +1,5 @@
-//! openraft's tokio runtime, except that tasks start through [`shoal_spawn`], which erases their types.
+//! openraft's tokio runtime, except that tasks start through [`shoal_spawn`], which erases their
+//! types.
 
 use openraft::{AsyncRuntime, TokioRuntime as Base};
 use std::time::Duration;

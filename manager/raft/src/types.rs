@@ -1,7 +1,7 @@
 //! The types that Raft is instantiated with.
 //!
-//! The payload of a normal entry is commands as bytes, encoded once by the proposer: the log, the wire and the
-//! followers move them without looking inside, and `apply` alone decodes them.
+//! The payload of a normal entry is commands as bytes, encoded once by the proposer: the log, the
+//! wire and the followers move them without looking inside, and `apply` alone decodes them.
 
 use super::commands::Commands;
 use super::tokio_runtime::TokioRuntime;
@@ -11,7 +11,8 @@ use shoal_model::command::Outcome;
 use shoal_model::session::ManagerPeer;
 use std::fmt;
 
-/// The async runtime under Raft: tokio, with every random number drawn from a seed that spawned tasks inherit.
+/// The async runtime under Raft: tokio, with every random number drawn from a seed that spawned
+/// tasks inherit.
 pub(crate) type Rt = openraft_rt::deterministic_rng::DeterministicRng<TokioRuntime>;
 
 openraft::declare_raft_types!(
@@ -36,7 +37,8 @@ pub(crate) type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
 /// Commands on their way through the log, each of which is applied as a whole or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
-    /// Store feature level that a manager needs to apply them; readable without decoding the commands.
+    /// Store feature level that a manager needs to apply them; readable without decoding the
+    /// commands.
     pub(crate) level: u32,
     pub(crate) commands: Commands,
 }

@@ -1,7 +1,7 @@
 //! The forms that log records, snapshots and Raft's messages have on disk and on the wire.
 //!
-//! These types are separate from the Raft library's types, so that an update of the library can't change a format. All
-//! of them go through [`shoal_model::codec`].
+//! These types are separate from the Raft library's types, so that an update of the library can't
+//! change a format. All of them go through [`shoal_model::codec`].
 
 use super::commands::Commands;
 use super::types::{
@@ -234,8 +234,8 @@ impl TryFrom<WireSnapshotMeta> for SnapshotMeta {
     }
 }
 
-/// First message of every Raft stream: a manager that was removed and joined again has another Raft id, and must not
-/// accept messages meant for the old one.
+/// First message of every Raft stream: a manager that was removed and joined again has another Raft
+/// id, and must not accept messages meant for the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) from: RaftNodeId,

@@ -1,7 +1,7 @@
 //! Writes the journal off Raft's own thread: many requests, one frame, one sync.
 //!
-//! In production the writer is a thread. In simulation it is a task on the caller's runtime, which waits for as long as
-//! the simulated disk says a sync takes.
+//! In production the writer is a thread. In simulation it is a task on the caller's runtime, which
+//! waits for as long as the simulated disk says a sync takes.
 
 use super::error::StartError;
 use super::journal::Journal;
@@ -99,7 +99,8 @@ fn stopped() -> io::Error {
 struct Writer {
     journal: Journal,
     stop: StopCause,
-    /// After a failed write or sync nothing is known about the file: every later request fails with the same error.
+    /// After a failed write or sync nothing is known about the file: every later request fails with
+    /// the same error.
     failed: Option<String>,
 }
 

@@ -13,12 +13,14 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Each check of a deployer's spec walks through the allowances, and through the entries of those that match.
+/// Each check of a deployer's spec walks through the allowances, and through the entries of those
+/// that match.
 const ALLOWANCES_MAX: usize = 1_000;
 const ENTRIES_MAX: usize = 100;
 const TEXT_BYTES_MAX: usize = 1_024;
 
-/// The writes that make the change, and the warnings for the admin. `id` is that of a new allowance.
+/// The writes that make the change, and the warnings for the admin. `id` is that of a new
+/// allowance.
 pub fn change(
     state: &State,
     request: &ChangeAllowance,
@@ -120,7 +122,8 @@ fn checked(entry: &Allowed) -> Result<Allowed, Failure> {
     Ok(entry.clone())
 }
 
-/// Whoever writes to a folder can replace anything below it by a link, which a bind of that path would follow.
+/// Whoever writes to a folder can replace anything below it by a link, which a bind of that path
+/// would follow.
 fn refuse_nested_bind<'a>(
     entry: &Allowed,
     mut others: impl Iterator<Item = &'a Allowed>,

@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 /// The most services that one warning names.
 const NAMES_MAX: usize = 20;
 
-/// Names the services of `stacks` that have `entry`, can return to it or wait for it, unless another allowance covers them.
+/// Names the services of `stacks` that have `entry`, can return to it or wait for it, unless
+/// another allowance covers them.
 pub(crate) fn warnings(state: &State, stacks: &StackPattern, entry: &Allowed) -> Vec<String> {
     let others = state.allowances().filter(|other| other.stacks != *stacks);
     let covering: Vec<_> = others.filter(|other| other.allowed.contains(entry)).collect();

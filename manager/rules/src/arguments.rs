@@ -1,10 +1,11 @@
-//! How a suggested command names an object. People paste these commands into a shell, and a node chooses its own name.
-//! So an id stands only where a name would be unsafe or ambiguous.
+//! How a suggested command names an object. People paste these commands into a shell, and a node
+//! chooses its own name. So an id stands only where a name would be unsafe or ambiguous.
 
 use shoal_model::{Node, Volume};
 use shoal_store::State;
 
-/// Whether a shell and the command both take the name as it is. To a command, `self` is the node that takes it.
+/// Whether a shell and the command both take the name as it is. To a command, `self` is the node
+/// that takes it.
 pub fn is_plain(name: &str) -> bool {
     name != "self"
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())

@@ -1,4 +1,5 @@
-//! Which updates can be tried on a canary, and which changes a service takes while it has one. Pure.
+//! Which updates can be tried on a canary, and which changes a service takes while it has one.
+//! Pure.
 
 use super::Failure;
 use shoal_model::command::StoreAction;
@@ -7,8 +8,8 @@ use shoal_model::spec::{OnPartition, PublishMode};
 use shoal_model::{Service, ServiceSpec, TaskState, Timestamp};
 use shoal_store::State;
 
-/// The status of a service whose new `spec` is tried on `percent` of the requests. A canary that it has already gets
-/// the new spec and share, and is still compared with the same stable version.
+/// The status of a service whose new `spec` is tried on `percent` of the requests. A canary that it
+/// has already gets the new spec and share, and is still compared with the same stable version.
 pub(crate) fn status(
     state: &State,
     stored: &Service,
@@ -88,11 +89,12 @@ fn obstacle(stable: &ServiceSpec, new: &ServiceSpec) -> Option<&'static str> {
     rules.into_iter().find_map(|(applies, why)| applies.then_some(why))
 }
 
-/// Checks an ordinary update or rollback against the service's canary, and returns the ends of the canary's tasks if
-/// `spec` returns to the stable version. They must end in the same entry, or they would get the traffic of the virtual
-/// address for a moment.
+/// Checks an ordinary update or rollback against the service's canary, and returns the ends of the
+/// canary's tasks if `spec` returns to the stable version. They must end in the same entry, or they
+/// would get the traffic of the virtual address for a moment.
 ///
-/// Any other spec for the tasks is refused, because it would carry the untried changes to all of them.
+/// Any other spec for the tasks is refused, because it would carry the untried changes to all of
+/// them.
 pub(crate) fn ended_by(
     state: &State,
     stored: &Service,

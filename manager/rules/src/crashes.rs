@@ -10,14 +10,15 @@ use std::time::Duration;
 const LOOP_CRASHES: usize = 3;
 const LOOP_SPAN_MAX: Duration = Duration::from_secs(3_600);
 
-/// A crash loop is over once the task has run for twice the span of those crashes, and at least this long.
+/// A crash loop is over once the task has run for twice the span of those crashes, and at least
+/// this long.
 const LOOP_QUIET_MIN: Duration = Duration::from_secs(60);
 
 /// Older crashes are left out.
 const CRASH_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// The crashes of one service. Those in one place and of one version count together, whether the node has repaired the
-/// task or the managers have replaced it.
+/// The crashes of one service. Those in one place and of one version count together, whether the
+/// node has repaired the task or the managers have replaced it.
 pub struct Crashes<'a> {
     by_place: BTreeMap<Key, Series<'a>>,
     now: Timestamp,

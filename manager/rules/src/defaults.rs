@@ -1,4 +1,5 @@
-//! When a service takes on the [defaults of a route](shoal_model::route_defaults), and what they ask of its tasks.
+//! When a service takes on the [defaults of a route](shoal_model::route_defaults), and what they
+//! ask of its tasks.
 
 use super::task::in_rotation;
 use shoal_model::ingress::MovedPort;
@@ -25,8 +26,8 @@ fn label_ports(state: &State, spec: &ServiceSpec) -> BTreeSet<u16> {
     open.filter_map(|route| route.spec.task_port()).collect()
 }
 
-/// The defaults of `stored` once it has `spec`. Scaling and a rollback are no deployment, so a service of 0.1.0 keeps
-/// Swarm's through them.
+/// The defaults of `stored` once it has `spec`. Scaling and a rollback are no deployment, so a
+/// service of 0.1.0 keeps Swarm's through them.
 pub(crate) fn after_change(
     state: &State,
     stored: &Service,
@@ -52,8 +53,9 @@ pub fn route_ports(state: &State, service: &Service) -> Vec<u16> {
     BTreeSet::from_iter(ports).into_iter().collect()
 }
 
-/// The port of the task that another has replaced in `ports`, the present [`route_ports`] of its service. `None` unless
-/// exactly one has gone and one has come, because nothing else says which belong together.
+/// The port of the task that another has replaced in `ports`, the present [`route_ports`] of its
+/// service. `None` unless exactly one has gone and one has come, because nothing else says which
+/// belong together.
 pub fn moved_port(task: &Task, ports: &[u16]) -> Option<MovedPort> {
     let only_in = |these: &[u16], others: &[u16]| {
         let mut own = these.iter().copied().filter(|port| !others.contains(port));
@@ -65,8 +67,8 @@ pub fn moved_port(task: &Task, ports: &[u16]) -> Option<MovedPort> {
     })
 }
 
-/// Whether `spec` moves a route away from the port at which a task serves it. That is a release like any other: the port
-/// may be a mistake, so new tasks must prove it while the old ones serve.
+/// Whether `spec` moves a route away from the port at which a task serves it. That is a release
+/// like any other: the port may be a mistake, so new tasks must prove it while the old ones serve.
 pub(crate) fn moves_port(
     state: &State,
     stored: &Service,

@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 /// The most warnings about one spec.
 const WARNINGS_MAX: usize = 16;
 
-/// Names the ways that the service has with `spec`, and does not have now. The routes of Traefik's labels count too.
+/// Names the ways that the service has with `spec`, and does not have now. The routes of Traefik's
+/// labels count too.
 pub fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let id = state.id_for(spec);
     let present: Vec<_> = state.routes_of(id).map(|route| route.spec).collect();
@@ -24,7 +25,8 @@ pub fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     new.take(WARNINGS_MAX).map(|way| format!("in service `{}`, {way}", spec.name)).collect()
 }
 
-/// A sentence for each published port and each route that reaches what a guarded route is meant to keep back.
+/// A sentence for each published port and each route that reaches what a guarded route is meant to
+/// keep back.
 fn ways(routes: &[&RouteSpec], ports: &[PortConfig]) -> BTreeSet<String> {
     let serving = || routes.iter().filter(|route| route.options.redirect.is_none());
     let mut ways = BTreeSet::new();
@@ -111,7 +113,8 @@ mod tests {
     use super::*;
     use shoal_model::spec::PublishMode;
 
-    /// Each word is a route. `!` gives it a login, `?` allowed addresses, `-` strips its prefix, and `+` gives it another port.
+    /// Each word is a route. `!` gives it a login, `?` allowed addresses, `-` strips its prefix,
+    /// and `+` gives it another port.
     fn routes(text: &str) -> Vec<RouteSpec> {
         let route = |word: &str| {
             let key = word.trim_end_matches(['!', '?', '-', '+']).parse().unwrap();

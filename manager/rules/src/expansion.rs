@@ -1,4 +1,5 @@
-//! What the spec of a service expands to: the containers and files of its tasks, and their size taken together.
+//! What the spec of a service expands to: the containers and files of its tasks, and their size
+//! taken together.
 
 use shoal_model::secret::{SecretKind, SecretRef};
 use shoal_model::template::{self, FileField, Placeholder, TooLarge};
@@ -6,13 +7,16 @@ use shoal_model::{ContainerSpec, Labels, Service, ServiceMode, ServiceSpec, Task
 use shoal_store::State;
 use std::collections::BTreeMap;
 
-/// Bytes of the specs of all tasks of a service with placeholders: 32 MiB. Each task has its own copy in memory.
+/// Bytes of the specs of all tasks of a service with placeholders: 32 MiB. Each task has its own
+/// copy in memory.
 pub const OWN_SPECS_BYTES_MAX: u64 = 32 << 20;
 
-/// The same without placeholders: 256 MiB. The tasks share one copy in memory, but not in the log or on their nodes.
+/// The same without placeholders: 256 MiB. The tasks share one copy in memory, but not in the log
+/// or on their nodes.
 const SHARED_SPECS_BYTES_MAX: u64 = 256 << 20;
 
-/// Bytes of the templated secrets and configs of all tasks of a service, templates, steps and results together: 64 MiB.
+/// Bytes of the templated secrets and configs of all tasks of a service, templates, steps and
+/// results together: 64 MiB.
 pub(crate) const TEMPLATED_FILES_BYTES_MAX: u64 = 64 << 20;
 
 /// Stands for the data of every secret in the run of a template whose error is shown.
@@ -32,7 +36,8 @@ pub enum SizeError {
     Together { count: u64, each: u64, bytes_max: u64 },
 }
 
-/// The container that `task` gets from the service's present spec, before it is assigned. `None`: that spec's own.
+/// The container that `task` gets from the service's present spec, before it is assigned. `None`:
+/// that spec's own.
 pub(crate) fn container_of(
     state: &State,
     service: &Service,
@@ -83,8 +88,8 @@ pub(crate) enum FillError {
     DataOfSecret,
 }
 
-/// The variables and files that a container's templated secrets and configs can name. A template can have a hundred
-/// thousand placeholders, so none of them may search a list.
+/// The variables and files that a container's templated secrets and configs can name. A template
+/// can have a hundred thousand placeholders, so none of them may search a list.
 pub(crate) struct FileValues<'a> {
     variables: BTreeMap<&'a str, &'a str>,
     files: BTreeMap<(SecretKind, String), &'a [u8]>,
@@ -111,8 +116,9 @@ impl<'a> FileValues<'a> {
     /// Fills in a template of this `kind`, as [`template::for_file`] does.
     ///
     /// # Errors
-    /// The text depends on no secret's data, because it is stored in tasks and stacks, where readers may see it. A
-    /// template can choose the line in which it fails by that data, so the line comes from a run without it.
+    /// The text depends on no secret's data, because it is stored in tasks and stacks, where
+    /// readers may see it. A template can choose the line in which it fails by that data, so the
+    /// line comes from a run without it.
     pub(crate) fn fill(
         &self,
         (kind, data): (SecretKind, &[u8]),

@@ -1,4 +1,5 @@
-//! The source of new ids. Rules take it as an argument, so that they need no random numbers of their own.
+//! The source of new ids. Rules take it as an argument, so that they need no random numbers of
+//! their own.
 
 /// The source of new ids. The simulation injects a seeded one.
 pub trait IdSource: Send + Sync + 'static {

@@ -1,8 +1,9 @@
 //! Which images the services of a stack may run, if whoever asks is not an admin. Pure. See
 //! docs/reference/images-of-stacks.md.
 //!
-//! A node runs any image that it has under a name, an id or a digest. So a service may name only what is its stack's
-//! already, what an admin has allowed, or a digest whose source the leader can confirm.
+//! A node runs any image that it has under a name, an id or a digest. So a service may name only
+//! what is its stack's already, what an admin has allowed, or a digest whose source the leader can
+//! confirm.
 
 use shoal_model::ServiceSpec;
 use shoal_model::access::allowance::Allowed;
@@ -54,7 +55,8 @@ impl ImageRefusal {
     }
 }
 
-/// Checks that a service of `stack` may name `image`. The caller must also get the [`proof`] of a new spec.
+/// Checks that a service of `stack` may name `image`. The caller must also get the [`proof`] of a
+/// new spec.
 pub(crate) fn check(state: &State, stack: &str, image: &str) -> Result<(), ImageRefusal> {
     proof(state, stack, image).map(drop)
 }
@@ -97,7 +99,8 @@ pub(crate) fn allowances_used(state: &State, stack: &str, specs: &[&ServiceSpec]
     allowed_patterns(state, stack).filter(is_used).map(str::to_owned).collect()
 }
 
-/// Checks that no image of `spec` was admitted by one of the patterns `used`, and would need a public registry by now.
+/// Checks that no image of `spec` was admitted by one of the patterns `used`, and would need a
+/// public registry by now.
 pub(crate) fn check_still_allowed(
     state: &State,
     stack: &str,
@@ -128,8 +131,8 @@ fn is_in_use(state: &State, stack: &str, image: &str) -> bool {
     specs.any(|spec| spec.task.container.images().any(|used| used == image))
 }
 
-/// Checks the new spec of a service. One without credentials keeps those that somebody has stored, and a node sends them
-/// to the registry of its image.
+/// Checks the new spec of a service. One without credentials keeps those that somebody has stored,
+/// and a node sends them to the registry of its image.
 pub(crate) fn check_credentials(
     stored: &ServiceSpec,
     new: &ServiceSpec,
@@ -146,7 +149,8 @@ pub(crate) fn check_credentials(
     Err(ImageRefusal::KeptCredentials(new.registry().to_owned()))
 }
 
-/// What must be confirmed for the images of `spec`, each with whether the spec's credentials are for its registry.
+/// What must be confirmed for the images of `spec`, each with whether the spec's credentials are
+/// for its registry.
 pub(crate) fn proofs(state: &State, stack: &str, spec: &ServiceSpec) -> BTreeSet<(Proof, bool)> {
     let own = Reference::parse(&spec.task.container.image).ok();
     let due = spec.task.container.images().filter_map(|image| proof(state, stack, image).ok()?);

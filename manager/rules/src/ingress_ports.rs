@@ -1,8 +1,9 @@
-//! Tells a closed port of an ingress node from one that its operator has only restricted to certain clients.
+//! Tells a closed port of an ingress node from one that its operator has only restricted to certain
+//! clients.
 //!
-//! A port is *blocked* if the node's firewall closes it, or if another node can't connect to it. A blocked port is
-//! *closed* until a visitor arrives there all the same. That one visitor is proof for as long as the block lasts, so a quiet
-//! night closes nothing.
+//! A port is *blocked* if the node's firewall closes it, or if another node can't connect to it. A
+//! blocked port is *closed* until a visitor arrives there all the same. That one visitor is proof
+//! for as long as the block lasts, so a quiet night closes nothing.
 
 use shoal_model::NodeId;
 use shoal_model::ingress::Outage;
@@ -38,8 +39,9 @@ impl NodeFindings {
     }
 }
 
-/// The confirmed addresses at which no proxy answers, although their nodes have one. An address counts only if another of its
-/// family answers, because some networks let no machine reach their own public addresses.
+/// The confirmed addresses at which no proxy answers, although their nodes have one. An address
+/// counts only if another of its family answers, because some networks let no machine reach their
+/// own public addresses.
 pub fn silent_addresses(standings: &IngressFindings) -> Vec<(NodeId, IpAddr)> {
     let with_proxy = standings.iter().filter(|(_, standing)| standing.closed == [None; 2]);
     let tried = with_proxy.flat_map(|(node_id, standing)| {
@@ -79,11 +81,14 @@ struct PortWatch {
 enum Past {
     #[default]
     Unknown,
-    /// Another node has connected to it, or an earlier leader has reported a closed port. A block needs no more proof.
+    /// Another node has connected to it, or an earlier leader has reported a closed port. A block
+    /// needs no more proof.
     Suspect,
-    /// An earlier leader has found nothing wrong. A block that is there at the first look was there in its time too.
+    /// An earlier leader has found nothing wrong. A block that is there at the first look was there
+    /// in its time too.
     Accepted,
-    /// The same, but the firewall has been seen open since, so only a block by the network can be that old.
+    /// The same, but the firewall has been seen open since, so only a block by the network can be
+    /// that old.
     AcceptedFromOutside,
 }
 
@@ -97,13 +102,15 @@ struct Block {
 }
 
 impl NodeWatch {
-    /// For a node that an earlier leader has watched. `was_reported`: that one has left a condition about its ports.
+    /// For a node that an earlier leader has watched. `was_reported`: that one has left a condition
+    /// about its ports.
     pub fn inherited(was_reported: bool) -> Self {
         let past = if was_reported { Past::Suspect } else { Past::Accepted };
         Self([PortWatch { past, block: None }; 2])
     }
 
-    /// Takes a node's answer, and whether another node has `reached` its ports just before, if one could be asked.
+    /// Takes a node's answer, and whether another node has `reached` its ports just before, if one
+    /// could be asked.
     pub fn observe(
         &mut self,
         check: IngressCheck,
@@ -182,8 +189,9 @@ mod tests {
     use super::*;
     use shoal_model::ingress::ProxyHealth;
 
-    /// Each word is a look, 30 s after the one before: the firewall (`o`pen, `r`estricted, `c`losed), whether another node
-    /// connects (`+`, `-`, or `?` if none was asked), and the visitors so far. The result has a letter for each barrier.
+    /// Each word is a look, 30 s after the one before: the firewall (`o`pen, `r`estricted,
+    /// `c`losed), whether another node connects (`+`, `-`, or `?` if none was asked), and the
+    /// visitors so far. The result has a letter for each barrier.
     #[track_caller]
     fn check(mut watch: NodeWatch, looks: &str, expected: &str) {
         let look = |(round, word): (u64, &str)| {

@@ -38,7 +38,8 @@ pub fn warnings(before: &Translation, after: &Translation) -> Vec<String> {
     sentences(after).difference(&sentences(before)).cloned().collect()
 }
 
-/// The routes that appear, change or go, by the name of the service or the config with their router.
+/// The routes that appear, change or go, by the name of the service or the config with their
+/// router.
 pub fn changes(before: &State, after: &State) -> BTreeMap<String, Vec<LabelRouteChange>> {
     let [old, new] =
         [before, after].map(|state| BTreeSet::from_iter(state.translation().all_reports()));

@@ -6,13 +6,17 @@
 //! * [`requests`] turns the request of a user into writes, or refuses it.
 //! * [`quorum`] says whether the managers keep their majority.
 //! * [`access`] says what a caller who is no admin may do and see.
-//! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove those objects.
-//! * `allowance` changes what stacks are allowed beyond the list for deployers, and `allowance_users` says who loses by that.
+//! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove
+//!   those objects.
+//! * `allowance` changes what stacks are allowed beyond the list for deployers, and
+//!   `allowance_users` says who loses by that.
 //! * `rollback` says which secrets and guards an automatic rollback keeps.
-//! * `defaults` decides when a service takes on the defaults of a route, and at which ports its tasks must listen.
+//! * `defaults` decides when a service takes on the defaults of a route, and at which ports its
+//!   tasks must listen.
 //! * `deployment` has the steps of a stack's deployment, and their order.
 //! * `preview` says what a stack with an expiry may have, and `preview_removal` takes it apart.
-//! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a [`Pass`].
+//! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a
+//!   [`Pass`].
 //! * `one_off` makes the task of `svc run`, and says when it is over.
 //! * `identities` makes, changes and expires identities and their credentials.
 //! * `login_providers` says who the token of a provider of OpenID Connect logs in as.
@@ -20,34 +24,38 @@
 //! * [`allocator`] chooses subnets, addresses and published ports.
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
-//! * `platforms` plans builds in a cluster of several architectures, and says where an image can't run.
-//! * `expansion` fills the placeholders of a spec, and `task_files` those of a task's secrets and configs.
+//! * `platforms` plans builds in a cluster of several architectures, and says where an image can't
+//!   run.
+//! * `expansion` fills the placeholders of a spec, and `task_files` those of a task's secrets and
+//!   configs.
 //! * `progress` says whether a service has converged, and `crashes` whether it is in a crash loop.
 //! * `entrance` says which ingress nodes are in service, and when one that leaves may go.
 //! * [`port`] checks the settings of the access port, and says how clients reach it.
 //! * `records` plans the DNS records of the routes' names.
 //! * [`ingress_ports`] tells a closed port of an ingress node from one that is only restricted.
 //! * `arguments` says how a suggested command names an object.
-//! * `guards` has the refusals that `force` overrides, and the warnings that every client shows with a change.
-//! * `detours` and `labels` warn of ways around a route's guard, and of Traefik's labels that have no effect.
+//! * `guards` has the refusals that `force` overrides, and the warnings that every client shows
+//!   with a change.
+//! * `detours` and `labels` warn of ways around a route's guard, and of Traefik's labels that have
+//!   no effect.
 //!
 //! # Invariants
 //!
 //! * A rule does no I/O, and has no clock and no random numbers: the time and an [`IdSource`] are
 //!   arguments. The crate does not depend on tokio, and its `clippy.toml` bans clocks and hash
 //!   maps. From `shoal-http` and `shoal-transport` it takes only pure functions, such as parsers.
-//! * `deployment` has the decisions about a stack. A new version of a stack is validated on a copy of the store,
-//!   and then committed in one entry. The stack records what its deployment does to each service, so that any leader can
-//!   take the deployment back.
-//! * `allocator` chooses subnets, addresses, virtual addresses, published ports and mesh addresses. A store that
-//!   still matches the view accepts any allocation that was computed from it.
-//! * `volumes/group.rs` finds the volumes that must be copied and restored as of the same instant, such as those of
-//!   one database.
-//! * `volumes/failover.rs` decides both whether to fail over and whether failover is shown as armed, so the two
-//!   can't disagree.
+//! * `deployment` has the decisions about a stack. A new version of a stack is validated on a copy
+//!   of the store, and then committed in one entry. The stack records what its deployment does to
+//!   each service, so that any leader can take the deployment back.
+//! * `allocator` chooses subnets, addresses, virtual addresses, published ports and mesh addresses.
+//!   A store that still matches the view accepts any allocation that was computed from it.
+//! * `volumes/group.rs` finds the volumes that must be copied and restored as of the same instant,
+//!   such as those of one database.
+//! * `volumes/failover.rs` decides both whether to fail over and whether failover is shown as
+//!   armed, so the two can't disagree.
 //! * `volumes/stamps.rs` compares the store's records with what nodes find on their disks.
-//! * `volumes/protection.rs` lets a spec end the backups or the copies of a volume only if it turns them off
-//!   explicitly.
+//! * `volumes/protection.rs` lets a spec end the backups or the copies of a volume only if it turns
+//!   them off explicitly.
 #![forbid(unsafe_code)]
 
 pub mod access;

@@ -1,8 +1,9 @@
 //! One-off tasks: what they take from their service, and when they are over.
 //!
-//! The store keeps them out of the index of a service's tasks, so no other rule takes one for a replica. `store::writers`
-//! keeps them from being a second writer. The shim of a running one ends it when its client has gone, so the leader
-//! only has to clear away those that have ended or were never started.
+//! The store keeps them out of the index of a service's tasks, so no other rule takes one for a
+//! replica. `store::writers` keeps them from being a second writer. The shim of a running one ends
+//! it when its client has gone, so the leader only has to clear away those that have ended or were
+//! never started.
 
 use super::orchestrator::task_for_slot;
 use super::service::live_service;
@@ -28,7 +29,8 @@ use std::time::Duration;
 /// One-off tasks of the whole cluster at a time.
 const ONE_OFFS_MAX: usize = 256;
 
-/// How long a task waits for a node, for its client to start it, or for its client to read why it has failed.
+/// How long a task waits for a node, for its client to start it, or for its client to read why it
+/// has failed.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The actions that create a one-off task; none if it already exists.
@@ -119,7 +121,8 @@ fn set_command(container: &mut ContainerSpec, wanted: &OneOffSpec) {
     }
 }
 
-/// Whether the mount is a named volume, or a path of the host that the service writes. Sockets hold no data.
+/// Whether the mount is a named volume, or a path of the host that the service writes. Sockets hold
+/// no data.
 fn holds_data(mount: &Mount) -> bool {
     match &mount.kind {
         MountKind::Volume { name, .. } => !name.is_empty(),
@@ -128,7 +131,8 @@ fn holds_data(mount: &Mount) -> bool {
     }
 }
 
-/// The spec without all that makes a task serve: its names, its checks, its restarts, and the room that is kept for it.
+/// The spec without all that makes a task serve: its names, its checks, its restarts, and the room
+/// that is kept for it.
 fn without_duties(mut spec: TaskSpec) -> TaskSpec {
     spec.networks.iter_mut().for_each(|network| network.aliases.clear());
     spec.local_networks.iter_mut().for_each(|network| network.aliases.clear());
@@ -141,8 +145,8 @@ fn without_duties(mut spec: TaskSpec) -> TaskSpec {
     spec.restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
     spec.placement.max_replicas_per_node = 0;
     spec.resources.reservations = Resources::default();
-    // Process 1 ignores the signals that it has no handler for, Ctrl-C among them. A `false` in the spec says nothing,
-    // because Docker's client writes it into every service.
+    // Process 1 ignores the signals that it has no handler for, Ctrl-C among them. A `false` in the
+    // spec says nothing, because Docker's client writes it into every service.
     spec.container.init = Some(true);
     // The output is for the client alone. It may be a whole database, or show a secret.
     spec.log_driver = Some(LogDriver { name: "none".to_owned(), options: BTreeMap::new() });
@@ -175,7 +179,8 @@ fn slot(state: &State, service: &Service, request: &CreateOneOff) -> Result<u64,
     }
 }
 
-/// The node that has the slot's files, where the scheduler would not know it. It knows only the volumes of numbered slots.
+/// The node that has the slot's files, where the scheduler would not know it. It knows only the
+/// volumes of numbered slots.
 fn node_of_data(state: &State, service: &Service, slot: u64) -> Option<NodeId> {
     let spec = &service.spec.task;
     let has_volumes = spec.named_volumes().next().is_some();
@@ -195,8 +200,8 @@ fn node_of_data(state: &State, service: &Service, slot: u64) -> Option<NodeId> {
     last.max_by_key(|task| (holds_node(task), task.meta.created_at, task.id))?.node_id
 }
 
-/// Ends the one-off tasks that nobody waits for, and deletes those that have ended. `down_for` gives how long each node
-/// that is down has been known to be.
+/// Ends the one-off tasks that nobody waits for, and deletes those that have ended. `down_for`
+/// gives how long each node that is down has been known to be.
 pub fn clean_up(state: &State, now: Moment, down_for: &BTreeMap<NodeId, Duration>) -> Pass {
     let mut pass = Pass::default();
     for task in state.one_offs() {
@@ -224,7 +229,8 @@ pub(crate) fn end(task: &Task) -> Option<StoreAction> {
     (task.desired < desired).then_some(StoreAction::SetDesired { task_id: task.id, desired })
 }
 
-/// How long the task may stay as it is. `None`: its command runs or its image is being pulled, however long that takes.
+/// How long the task may stay as it is. `None`: its command runs or its image is being pulled,
+/// however long that takes.
 fn time_left(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     let status = &task.status;
     let is_unwanted = task.desired > TaskState::Running
@@ -240,7 +246,8 @@ fn time_left(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     (!is_busy).then(|| WAIT_MAX.saturating_sub(now.age(task.meta.updated_at)))
 }
 
-/// Handles a task whose node has been down for `silence`. Its client is cut off long before it is given up.
+/// Handles a task whose node has been down for `silence`. Its client is cut off long before it is
+/// given up.
 fn give_up(state: &State, task: &Task, now: Moment, silence: Duration, pass: &mut Pass) {
     let fence = longest_fence_timeout(state, now);
     let left = WAIT_MAX.max(fence + fence::MARGIN).saturating_sub(silence);

@@ -8,13 +8,15 @@ use std::time::Duration;
 /// A wall clock that is set by more than this has jumped.
 pub const CLOCK_STEP_MAX: Duration = Duration::from_secs(1);
 
-/// If the clock is further than this behind the times that a schedule has handled, it must have been corrected, and the
-/// schedule goes back with it. Otherwise one wrong date on a leader would stop jobs and backups until that date.
+/// If the clock is further than this behind the times that a schedule has handled, it must have
+/// been corrected, and the schedule goes back with it. Otherwise one wrong date on a leader would
+/// stop jobs and backups until that date.
 pub const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(3_600);
 
 /// The time of a pass.
 ///
-/// A wait that ends in a stop or a deletion is measured with `age`, never by subtracting from [`Self::wall`].
+/// A wait that ends in a stop or a deletion is measured with `age`, never by subtracting from
+/// [`Self::wall`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moment {
     /// The wall clock: compared with stored times.
@@ -37,7 +39,8 @@ impl Moment {
         self.since_jump == Some(Duration::ZERO)
     }
 
-    /// How much time has certainly passed since the stored time `at`. After a jump of the clock, the count begins anew.
+    /// How much time has certainly passed since the stored time `at`. After a jump of the clock,
+    /// the count begins anew.
     pub fn age(self, at: Timestamp) -> Duration {
         if self.is_ahead(at) {
             // It was written before the jump, or by an earlier leader.
@@ -51,7 +54,8 @@ impl Moment {
         at.since(self.wall) > CLOCK_STEP_MAX
     }
 
-    /// The same moment, in which ages also begin anew with this leader. Its clock may differ from its predecessor's.
+    /// The same moment, in which ages also begin anew with this leader. Its clock may differ from
+    /// its predecessor's.
     pub fn in_this_term(self) -> Self {
         Self { since_jump: self.since_jump.or(Some(self.elapsed)), ..self }
     }

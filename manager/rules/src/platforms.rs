@@ -1,4 +1,5 @@
-//! A cluster of several architectures: for which of them an image is built, on which nodes, and where it can't run.
+//! A cluster of several architectures: for which of them an image is built, on which nodes, and
+//! where it can't run.
 
 use shoal_model::control::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
 use shoal_model::images::BUILDER_LABEL;
@@ -20,8 +21,8 @@ enum Demand {
     Required,
 }
 
-/// Plans a build that the node `caller` leads. The platforms depend only on the cluster, so every manager builds the
-/// same ones.
+/// Plans a build that the node `caller` leads. The platforms depend only on the cluster, so every
+/// manager builds the same ones.
 pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) -> BuildPlan {
     let own = state.node(caller).and_then(|node| node.platform()).unwrap_or_default();
     let mut parts = Vec::new();
@@ -82,7 +83,8 @@ fn demands_of(state: &State, user: &ImageUser) -> Vec<(Platform, Demand)> {
     allowed_nodes(state, &user.constraints).into_iter().filter_map(demand).collect()
 }
 
-/// The node that builds for a platform. The choice stays the same while the nodes do, because that node has the cache.
+/// The node that builds for a platform. The choice stays the same while the nodes do, because that
+/// node has the cache.
 fn site(state: &State, platform: &Platform) -> BuildSite {
     let nodes = state.nodes().map(|node| &**node);
     let is_of_kind = |node: &&Node| node.platform().is_some_and(|own| own.admits(platform));
@@ -212,8 +214,8 @@ mod tests {
     use shoal_model::command::{Command, Object, Outcome, StoreAction};
     use shoal_model::{ClusterSpec, NodeDescription, NodeRole, Timestamp, testing};
 
-    /// `arm64:M` is a manager of that architecture, `W` a worker, `B` a worker that builds, `D` such a one that is down.
-    /// The nodes are named 1, 2 and so on.
+    /// `arm64:M` is a manager of that architecture, `W` a worker, `B` a worker that builds, `D`
+    /// such a one that is down. The nodes are named 1, 2 and so on.
     fn cluster(nodes: &str) -> State {
         let mut objects = vec![Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())))];
         for (word, number) in nodes.split(' ').zip(1_u8..) {

@@ -72,7 +72,8 @@ pub fn check(state: &State, port: &AccessPort) -> Result<(), Failure> {
     }
 }
 
-/// Refuses a service that would take the port's number or its name. The kernel would lead the port's clients to it.
+/// Refuses a service that would take the port's number or its name. The kernel would lead the
+/// port's clients to it.
 pub(crate) fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     let mut hosts = spec.routes.iter().map(|route| &route.key.host);
     if let Some(host) = hosts.find(|host| state.is_port_name(host.as_str())) {

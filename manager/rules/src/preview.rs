@@ -1,8 +1,8 @@
 //! Previews: stacks that expire, and take their data with them.
 //!
-//! A preview is usually the file of a real stack under another name, and that file may name the real data. So a preview
-//! mounts only volumes that it has made itself, and writes to no repository of backups. Nothing turns an existing stack
-//! into a preview.
+//! A preview is usually the file of a real stack under another name, and that file may name the
+//! real data. So a preview mounts only volumes that it has made itself, and writes to no repository
+//! of backups. Nothing turns an existing stack into a preview.
 
 use super::Failure;
 use shoal_model::command::{Object, StoreAction};
@@ -29,7 +29,8 @@ pub fn id_after(state: &State, request: &DeployStack) -> Option<StackId> {
     }
 }
 
-/// The expiry of the stack once the request is committed. Each deployment of a preview begins its lifetime anew.
+/// The expiry of the stack once the request is committed. Each deployment of a preview begins its
+/// lifetime anew.
 ///
 /// # Errors
 /// The request would give an expiry to a stack that exists, or the preview is being removed.
@@ -80,7 +81,8 @@ fn being_removed(state: &State, name: &str) -> Failure {
     Failure::precondition(format!("preview `{name}` is being removed; {way_out}"))
 }
 
-/// The write that begins the removal of a preview, and ends its deployment. `None`: there is nothing to begin.
+/// The write that begins the removal of a preview, and ends its deployment. `None`: there is
+/// nothing to begin.
 pub fn begin_removal(stack: &Stack, has_expired: bool) -> Option<StoreAction> {
     let expiry = stack.expiry.filter(|expiry| !expiry.is_removing)?;
     let mut stack = stack.clone();
@@ -92,8 +94,9 @@ pub fn begin_removal(stack: &Stack, has_expired: bool) -> Option<StoreAction> {
     Some(StoreAction::Update(Object::Stack(Box::new(stack))))
 }
 
-/// The change of a preview in a state that may be weeks old. It may have got more time since, or its name may be that of
-/// another stack by now. So its time begins anew, also if it was being removed.
+/// The change of a preview in a state that may be weeks old. It may have got more time since, or
+/// its name may be that of another stack by now. So its time begins anew, also if it was being
+/// removed.
 pub fn after_recovery(stack: &Stack, now: Timestamp) -> Option<StoreAction> {
     let Expiry { lifetime_ms, at, .. } = stack.expiry?;
     let lifetime = Duration::from_millis(lifetime_ms).max(RECOVERED_LIFETIME_MIN);
@@ -101,7 +104,8 @@ pub fn after_recovery(stack: &Stack, now: Timestamp) -> Option<StoreAction> {
     Some(StoreAction::Update(Object::Stack(Box::new(Stack { expiry, ..stack.clone() }))))
 }
 
-/// The spec as the preview `id` runs it: without backups, and with the mark for the volumes that it makes.
+/// The spec as the preview `id` runs it: without backups, and with the mark for the volumes that it
+/// makes.
 pub fn adapted(id: StackId, spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     spec.volumes.values_mut().for_each(|policy| policy.backup = None);
@@ -135,7 +139,8 @@ pub fn maker<'a>(state: &'a State, volume: &Volume) -> Option<&'a Stack> {
     state.stack_by_name(volume.stack()?).filter(|stack| has_made(stack, volume))
 }
 
-/// Notes that the volume has got data from elsewhere, or may have. If it is a preview's, it then outlives that.
+/// Notes that the volume has got data from elsewhere, or may have. If it is a preview's, it then
+/// outlives that.
 pub fn note_foreign_data(state: &State, volume: &mut Volume) {
     volume.status.has_foreign_data |= maker(state, volume).is_some();
 }
@@ -150,7 +155,8 @@ pub(crate) fn outsiders<'a>(state: &'a State, stack: &'a str) -> impl Iterator<I
     all.filter(move |service| !service.pending_delete && service.stack() != Some(stack))
 }
 
-/// Whether a mount of the volume `pattern`, which may have placeholders, can lead to the volume `name`.
+/// Whether a mount of the volume `pattern`, which may have placeholders, can lead to the volume
+/// `name`.
 pub(crate) fn may_name(pattern: &str, name: &str) -> bool {
     pattern.split_once("{{").map_or(pattern == name, |(start, _)| name.starts_with(start))
 }
@@ -166,7 +172,8 @@ pub(crate) fn check_member(
     preview.map_or(Ok(()), |stack| check_spec(state, &stack.name, stack.id, spec))
 }
 
-/// Refuses a spec with which the preview `stack` would make backups, or reach data that it has not made.
+/// Refuses a spec with which the preview `stack` would make backups, or reach data that it has not
+/// made.
 pub fn check_spec(
     state: &State,
     stack: &str,

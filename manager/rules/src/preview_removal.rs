@@ -1,7 +1,8 @@
-//! Takes an expired preview apart: first its services, then their data, networks and secrets, and last its record.
+//! Takes an expired preview apart: first its services, then their data, networks and secrets, and
+//! last its record.
 //!
-//! Whatever something outside of the preview uses stays, as after `stack rm`. So does all data that the preview has not made,
-//! and what an operation has set aside for the user.
+//! Whatever something outside of the preview uses stays, as after `stack rm`. So does all data that
+//! the preview has not made, and what an operation has set aside for the user.
 
 use super::preview::{has_made, may_name, outsiders};
 use super::volumes::changes::update;
@@ -14,7 +15,8 @@ use shoal_model::volume::{Fate, VolumePolicy};
 use shoal_model::{Network, Volume};
 use shoal_store::State;
 
-/// The next writes for a preview whose removal has begun. There are none while it waits for tasks or nodes.
+/// The next writes for a preview whose removal has begun. There are none while it waits for tasks
+/// or nodes.
 pub fn next_steps(state: &State, stack: &Stack) -> Vec<StoreAction> {
     let name = Some(stack.name.as_str());
     let services: Vec<_> = state.services().filter(|service| service.stack() == name).collect();
@@ -50,7 +52,8 @@ fn is_unused(state: &State, network: &Network) -> bool {
         && state.endpoints_in(network.id, network.subnets.ipv4).next().is_none()
 }
 
-/// Whether the volume goes with the preview. A service outside of it that has ever used the data keeps it.
+/// Whether the volume goes with the preview. A service outside of it that has ever used the data
+/// keeps it.
 fn goes(state: &State, stack: &Stack, volume: &Volume) -> bool {
     let is_wanted_outside = || {
         let start = format!("{}_", stack.name);

@@ -50,7 +50,8 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
         _ if wanted.len() as u64 == desired && wanted.iter().all(has_arrived) => {
             final_phase(state, service, &wanted, now.wall)
         }
-        // Outside of an update there is nothing to roll back to. The task runs on, but nobody should wait for it.
+        // Outside of an update there is nothing to roll back to. The task runs on, but nobody
+        // should wait for it.
         _ => {
             let missed = wanted.iter().find_map(|task| missed_port(state, service, task, now));
             missed.map_or(Phase::Converging, Phase::Failed)
@@ -75,7 +76,8 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
     }
 }
 
-/// The stable version and the canary, with the sums of the `counters` of their tasks. Empty without a canary.
+/// The stable version and the canary, with the sums of the `counters` of their tasks. Empty without
+/// a canary.
 pub fn versions(
     state: &State,
     service: &Service,
@@ -122,8 +124,9 @@ pub fn versions(
     vec![old, new]
 }
 
-/// Why the canary has failed: one of its tasks has crashed or was rejected, and not all of them have served since for a
-/// whole monitor window. It is started again all the same, but nobody should wait for it.
+/// Why the canary has failed: one of its tasks has crashed or was rejected, and not all of them
+/// have served since for a whole monitor window. It is started again all the same, but nobody
+/// should wait for it.
 fn canary_failure(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     service.canary()?;
     let own = || {
@@ -164,7 +167,8 @@ fn shown_state(task: &Task) -> TaskState {
 
 /// The phase of a service whose `wanted` tasks are all ready or have ended.
 fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestamp) -> Phase {
-    // A task on a node that is down keeps its last state. The standby beside it shows that it is not known to run.
+    // A task on a node that is down keeps its last state. The standby beside it shows that it is
+    // not known to run.
     let is_standby = |task: &Task| task.desired == TaskState::Ready;
     // The next run of a global job has no task on a node until the last run has stopped there.
     let blocks_run = |task: &Task| {
@@ -193,7 +197,8 @@ fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestam
     }
 }
 
-/// Whether the orchestrator has nothing to do: no ended task gets a successor, and no node lacks a global task.
+/// Whether the orchestrator has nothing to do: no ended task gets a successor, and no node lacks a
+/// global task.
 fn is_at_rest(state: &State, service: &Service, wall: Timestamp) -> bool {
     struct UnusedIds;
     impl IdSource for UnusedIds {

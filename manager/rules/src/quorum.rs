@@ -3,7 +3,8 @@
 use shoal_model::NodeId;
 use shoal_store::consensus::Member;
 
-/// Tells the user that too few of the `voters` are reachable, and what follows from it. `None`: a majority is.
+/// Tells the user that too few of the `voters` are reachable, and what follows from it. `None`: a
+/// majority is.
 pub fn outage(voters: &[Member], name: impl Fn(NodeId) -> String) -> Option<String> {
     let silent = voters.iter().filter(|member| !member.reachable);
     let missing: Vec<_> =
@@ -25,8 +26,8 @@ pub fn outage(voters: &[Member], name: impl Fn(NodeId) -> String) -> Option<Stri
 
 /// Why taking `node` out of Raft would lose quorum; `None`: it may go.
 ///
-/// The members that remain must be at least one, and a majority of them must answer now: a cluster with three managers
-/// of which one is dead may demote the dead one, but not one that is up.
+/// The members that remain must be at least one, and a majority of them must answer now: a cluster
+/// with three managers of which one is dead may demote the dead one, but not one that is up.
 pub fn loss(members: &[Member], node: NodeId, name: impl Fn(NodeId) -> String) -> Option<String> {
     if !members.iter().any(|member| member.node_id == node) {
         return None;
@@ -63,7 +64,8 @@ mod tests {
     use super::*;
     use shoal_model::RaftNodeId;
 
-    /// Builds members from one letter each: `u` is up, `d` is down, and `l` is a learner that is up.
+    /// Builds members from one letter each: `u` is up, `d` is down, and `l` is a learner that is
+    /// up.
     fn members(text: &str) -> Vec<Member> {
         text.chars()
             .zip(1..)

@@ -1,6 +1,8 @@
-//! What an automatic rollback does not take back: the guards of routes, and secrets that were replaced earlier.
+//! What an automatic rollback does not take back: the guards of routes, and secrets that were
+//! replaced earlier.
 //!
-//! Nobody reviews such a rollback, so it must never open what is closed, or revive a password that may have leaked.
+//! Nobody reviews such a rollback, so it must never open what is closed, or revive a password that
+//! may have leaked.
 
 use shoal_model::history::{Rollout, SpecVersion};
 use shoal_model::route::{RouteKey, RouteSpec, RouteTls};
@@ -43,7 +45,8 @@ pub fn outdated_secret<'a>(state: &State, service: &'a Service) -> Option<&'a st
     used.filter(|_| service.spec.job.is_none()).map(|used| used.name.as_str())
 }
 
-/// The spec `old` as an automatic rollback may restore it. `keeps` says which secrets of the failed update stay.
+/// The spec `old` as an automatic rollback may restore it. `keeps` says which secrets of the failed
+/// update stay.
 fn restored(
     state: &State,
     service: &Service,
@@ -74,10 +77,11 @@ fn is_used_with_data(state: &State, used: &SecretRef) -> bool {
     state.secret_users(used.id).any(|user| user.spec.task.writes_data())
 }
 
-/// Whether other services show that the data of `today` is what counts now, so that the old data would open nothing.
+/// Whether other services show that the data of `today` is what counts now, so that the old data
+/// would open nothing.
 ///
-/// A job that has completed with it proves that. A service with data that has it suggests it, because that one never goes
-/// back, unless a job or an update has failed with it.
+/// A job that has completed with it proves that. A service with data that has it suggests it,
+/// because that one never goes back, unless a job or an update has failed with it.
 fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
     let has_it = |spec: &ServiceSpec| spec.task.revision_of(today.id) >= Some(today.revision);
     let mut is_suggested = false;
@@ -100,7 +104,8 @@ fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
     is_suggested && !is_refuted
 }
 
-/// A warning for each secret of which a service with this spec lacks the newest data, [with reason](lacks_doubtful_data).
+/// A warning for each secret of which a service with this spec lacks the newest data,
+/// [with reason](lacks_doubtful_data).
 pub(crate) fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     // A job chooses its data anew for each run.
     let secrets = spec.task.container.secrets.iter().filter(|_| spec.job.is_none());
@@ -115,14 +120,16 @@ pub(crate) fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<S
     secrets.filter(|used| lacks_doubtful_data(state, used)).map(warning).collect()
 }
 
-/// The revision that the next run of a job gets of a secret: the newest, unless that is [doubtful](lacks_doubtful_data).
+/// The revision that the next run of a job gets of a secret: the newest, unless that is
+/// [doubtful](lacks_doubtful_data).
 pub(crate) fn revision_for_run(state: &State, used: &SecretRef) -> u64 {
     let secret = state.secret(used.id).filter(|_| !lacks_doubtful_data(state, used));
     secret.map_or(used.revision, |secret| secret.newest.number)
 }
 
-/// Whether the secret or config has newer data than `used`, with which a one-off job has failed or from which a service was rolled
-/// back, and with which no job has completed. That data may be a typo, so only a change that brings it may hand it out.
+/// Whether the secret or config has newer data than `used`, with which a one-off job has failed or
+/// from which a service was rolled back, and with which no job has completed. That data may be a
+/// typo, so only a change that brings it may hand it out.
 pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
     let id = used.id;
     let Some(newest) = state.secret(id).map(|secret| secret.newest.number) else { return false };
@@ -156,7 +163,8 @@ fn states_of_run(state: &State, job: &Service) -> Vec<TaskState> {
     of_run.map(|task| task.status.state).collect()
 }
 
-/// The spec that the tasks were to have when the present update began, if that is newer than version `number`.
+/// The spec that the tasks were to have when the present update began, if that is newer than
+/// version `number`.
 fn spec_before_update(service: &Service, number: u64) -> Option<&ServiceSpec> {
     let newer = service.history.earlier.iter().filter(|version| version.number > number);
     let mut specs =
@@ -164,7 +172,8 @@ fn spec_before_update(service: &Service, number: u64) -> Option<&ServiceSpec> {
     specs.rfind(|spec| spec.task != service.spec.task)
 }
 
-/// The secret that `spec` has in the place of `used`. A config has none, because it belongs to its version.
+/// The secret that `spec` has in the place of `used`. A config has none, because it belongs to its
+/// version.
 pub(crate) fn counterpart<'a>(spec: &'a ServiceSpec, used: &SecretRef) -> Option<&'a SecretRef> {
     let secrets =
         spec.task.container.secrets.iter().filter(|other| other.kind == SecretKind::Secret);
@@ -175,7 +184,8 @@ pub(crate) fn counterpart<'a>(spec: &'a ServiceSpec, used: &SecretRef) -> Option
     in_same_place.or_else(|| candidates.find(|other| other.name == used.name))
 }
 
-/// Gives `used` the data of `replacement`. Its place and its owner stay, because the old program expects them.
+/// Gives `used` the data of `replacement`. Its place and its owner stay, because the old program
+/// expects them.
 pub(crate) fn adopt(used: &mut SecretRef, replacement: &SecretRef) {
     used.id = replacement.id;
     used.name.clone_from(&replacement.name);
@@ -189,7 +199,8 @@ fn available_revision(state: &State, service: &Service, used: &SecretRef) -> u64
     kept.chain(newest).filter(|revision| *revision >= used.revision).min().unwrap_or(used.revision)
 }
 
-/// The spec `old`, changed so that every request still meets the guards that the service's routes have today.
+/// The spec `old`, changed so that every request still meets the guards that the service's routes
+/// have today.
 pub(crate) fn with_guards(state: &State, service: &Service, mut old: ServiceSpec) -> ServiceSpec {
     let present = &service.spec.routes;
     let is_dropped = |route: &&RouteSpec| old.routes.iter().all(|other| other.key != route.key);
@@ -266,7 +277,8 @@ fn keep_guards(route: &mut RouteSpec, today: &RouteSpec) {
     if !today.options.allow.is_empty() {
         options.allow.clone_from(&today.options.allow);
     }
-    // The server that is asked may go back too, so the old version's address of it is the better one.
+    // The server that is asked may go back too, so the old version's address of it is the better
+    // one.
     if options.forward_auth.is_none() {
         options.forward_auth.clone_from(&today.options.forward_auth);
     }
@@ -275,7 +287,8 @@ fn keep_guards(route: &mut RouteSpec, today: &RouteSpec) {
     }
 }
 
-/// Whether a route of Traefik's labels, of any service, would lose or change a guard if the service got `old`.
+/// Whether a route of Traefik's labels, of any service, would lose or change a guard if the service
+/// got `old`.
 fn loses_label_guard(state: &State, service: &Service, old: &ServiceSpec) -> bool {
     let Some(settings) = state.traefik_settings().filter(|_| service.spec.has_traefik_labels())
     else {
@@ -294,8 +307,8 @@ fn loses_label_guard(state: &State, service: &Service, old: &ServiceSpec) -> boo
     })
 }
 
-/// Replaces the labels for Traefik with today's. Routers and middlewares refer to each other, so they stay together.
-/// Only the ports are those of the old version.
+/// Replaces the labels for Traefik with today's. Routers and middlewares refer to each other, so
+/// they stay together. Only the ports are those of the old version.
 fn keep_traefik_labels(labels: &mut Labels, today: &Labels) {
     let is_port = |name: &str| name.to_ascii_lowercase().ends_with(".loadbalancer.server.port");
     labels

@@ -1,4 +1,5 @@
-//! The changes of a secret or a config, and what a new revision does to the services and volumes that use it.
+//! The changes of a secret or a config, and what a new revision does to the services and volumes
+//! that use it.
 
 use super::volumes::changes;
 use super::{Failure, service, validate};
@@ -100,8 +101,8 @@ pub fn creation(state: &State, request: &CreateSecret) -> Result<Vec<StoreAction
     }
 }
 
-/// The actions that give a secret its spec, and `data` as a new revision. That rolls its users, except for those that
-/// are spared.
+/// The actions that give a secret its spec, and `data` as a new revision. That rolls its users,
+/// except for those that are spared.
 pub fn replacement(
     state: &State,
     stored: &Secret,
@@ -142,8 +143,8 @@ pub fn replacement(
     Ok(actions)
 }
 
-/// The volumes whose rehearsals were made with this secret, without them. They prove nothing about a new password, and so
-/// the next one begins at once.
+/// The volumes whose rehearsals were made with this secret, without them. They prove nothing about
+/// a new password, and so the next one begins at once.
 fn without_proofs<'a>(state: &'a State, secret: &'a str) -> impl Iterator<Item = Volume> + 'a {
     let rehearsed = state.volumes().filter(move |volume| {
         let backup = volume.policy.backup.as_ref();
@@ -157,8 +158,8 @@ fn without_proofs<'a>(state: &'a State, secret: &'a str) -> impl Iterator<Item =
     })
 }
 
-/// The users of the secret that need new tasks for it, updated to its newest revision. A job gets it when the user runs the job again.
-/// Those that are spared are written back as they are.
+/// The users of the secret that need new tasks for it, updated to its newest revision. A job gets
+/// it when the user runs the job again. Those that are spared are written back as they are.
 fn rolled(
     state: &State,
     secret: &Secret,
@@ -188,7 +189,8 @@ fn rolled(
     updated.collect()
 }
 
-/// The services forget their oldest versions until the update fits into a command, or none is left to forget.
+/// The services forget their oldest versions until the update fits into a command, or none is left
+/// to forget.
 fn trim_histories(services: &mut [Service], secret: &Secret) {
     let taken = codec::encode(secret).map_or(0, |bytes| bytes.len());
     let room = UPDATE_BYTES_MAX.saturating_sub(taken);

@@ -1,4 +1,5 @@
-//! The changes of a service: what creating, updating, rolling back and removing it write, and when they are refused.
+//! The changes of a service: what creating, updating, rolling back and removing it write, and when
+//! they are refused.
 
 use super::volumes::{namesakes, protection, writers};
 use super::{Failure, allocator, canary, defaults, expansion, preview, rollback, validate};
@@ -82,8 +83,8 @@ pub fn try_out(
     Ok(actions)
 }
 
-/// The actions that take a service back to `spec` together with its stack. `rollout` is what its history then says of the
-/// version that it leaves, so that no later rollback returns to that one.
+/// The actions that take a service back to `spec` together with its stack. `rollout` is what its
+/// history then says of the version that it leaves, so that no later rollback returns to that one.
 pub(crate) fn take_back(
     state: &State,
     stored: &Service,
@@ -114,8 +115,8 @@ pub(crate) fn take_back(
     Ok(actions)
 }
 
-/// A deployer's `forward-auth` may name a service of its stack that does not exist yet. Whoever took that name from outside of the
-/// stack would answer the route's visitors.
+/// A deployer's `forward-auth` may name a service of its stack that does not exist yet. Whoever
+/// took that name from outside of the stack would answer the route's visitors.
 fn refuse_awaited_name(state: &State, stack: Option<&str>, name: &str) -> Result<(), Failure> {
     // Before that level there are neither deployers nor allowances.
     let ends = name.match_indices('_').filter(|_| state.feature_level() >= level::V0_2);
@@ -226,9 +227,9 @@ pub fn creation(
     Ok(actions)
 }
 
-/// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.
-/// A new run of a one-off job takes the newest. So do `--force` and a changed cron job, unless a job or an update has
-/// failed with it. An autoscaled service keeps its replicas.
+/// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo
+/// a rollback. A new run of a one-off job takes the newest. So do `--force` and a changed cron job,
+/// unless a job or an update has failed with it. An autoscaled service keeps its replicas.
 pub fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> ServiceSpec {
     let pin = |kept: Option<&ServiceSpec>| {
         let mut spec = spec.clone();
@@ -237,12 +238,14 @@ pub fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -
         if state.feature_level() < level::V0_2 {
             (spec.update, spec.rollback) = (spec.update.unstated(), spec.rollback.unstated());
         }
-        // Docker's client turns `nginx` into `nginx:latest` with every update. That must not replace the tasks.
+        // Docker's client turns `nginx` into `nginx:latest` with every update. That must not
+        // replace the tasks.
         let image = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
         if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {
             spec.task.container.image.clone_from(&old.task.container.image);
         }
-        // The request may have come through a machine without tzdata, so the stored rules of the time zone are kept.
+        // The request may have come through a machine without tzdata, so the stored rules of the
+        // time zone are kept.
         if let Some((new, old)) =
             spec.schedule.as_mut().zip(before.and_then(|spec| spec.schedule.as_ref()))
             && new.zone.name == old.zone.name
@@ -260,7 +263,8 @@ pub fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -
             let newest = state.secret(used.id).map_or(0, |secret| secret.newest.number);
             used.revision = kept.and_then(|kept| kept.task.revision_of(used.id)).unwrap_or(newest);
         }
-        // Clients differ in the empty objects that they send. That alone does not make a new version.
+        // Clients differ in the empty objects that they send. That alone does not make a new
+        // version.
         if let Some(old) = before
             && (ServiceSpec { omitted: old.omitted, ..spec.clone() }) == *old
         {
@@ -402,8 +406,9 @@ fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether the change makes the running tasks out of date, because it changes their spec, the ports that they publish,
-/// or what their node does without managers. A job also runs again when it is scaled.
+/// Whether the change makes the running tasks out of date, because it changes their spec, the ports
+/// that they publish, or what their node does without managers. A job also runs again when it is
+/// scaled.
 fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     // A task gets its addresses only when it is placed.
     let gains_address =
@@ -421,7 +426,8 @@ pub(crate) fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Se
     with_spec(stored, spec, replaces, now)
 }
 
-/// `replaces` says whether the running tasks are out of date. Those of a scheduled job end as they are.
+/// `replaces` says whether the running tasks are out of date. Those of a scheduled job end as they
+/// are.
 fn with_spec(stored: &Service, spec: ServiceSpec, replaces: bool, now: Timestamp) -> Service {
     let replaces_tasks = spec.schedule.is_none() && replaces;
     let mut service = stored.clone();
@@ -434,7 +440,8 @@ fn with_spec(stored: &Service, spec: ServiceSpec, replaces: bool, now: Timestamp
     if stored.spec != spec {
         service.previous_spec = Some(Box::new(service.set_spec(spec, false, now)));
     }
-    // Any change resumes an update that a failure has paused, and clears the status of an update that has ended.
+    // Any change resumes an update that a failure has paused, and clears the status of an update
+    // that has ended.
     let is_paused = |status: &UpdateStatus| status.state.is_paused() && !status.held;
     if replaces_tasks && service.spec.job.is_some() {
         service.rerun_at = Some(now);

@@ -1,4 +1,5 @@
-//! Questions about one task that several parts of the manager ask: whether it serves, and whether it may stay on its node.
+//! Questions about one task that several parts of the manager ask: whether it serves, and whether
+//! it may stay on its node.
 
 use super::Moment;
 use shoal_model::command::StoreAction;
@@ -10,8 +11,8 @@ use shoal_scheduler::{constraint, platform_matches};
 use shoal_store::{State, holds_node};
 use std::time::Duration;
 
-/// The task runs and serves. A running task that is not ready yet is still starting; a task last seen on a node that is
-/// down is not known to be running.
+/// The task runs and serves. A running task that is not ready yet is still starting; a task last
+/// seen on a node that is down is not known to be running.
 pub fn serves(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     task.status.state == TaskState::Running
@@ -20,7 +21,8 @@ pub fn serves(state: &State, task: &Task) -> bool {
         && node.is_none_or(|node| node.status.state != NodeState::Down)
 }
 
-/// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was not lost.
+/// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was
+/// not lost.
 pub fn in_rotation(state: &State, task: &Task) -> bool {
     served_at_last_report(task) && task.node_id.is_some_and(|node_id| !is_lost(state, node_id))
 }
@@ -38,7 +40,8 @@ pub fn is_lost(state: &State, node_id: NodeId) -> bool {
     state.node(node_id).is_none_or(|node| node.status.state == NodeState::Down)
 }
 
-/// Whether the availability, the platform and the labels of `node` allow tasks with this placement to stay.
+/// Whether the availability, the platform and the labels of `node` allow tasks with this placement
+/// to stay.
 pub fn placement_admits(node: &Node, placement: &Placement) -> bool {
     node.spec.availability != Availability::Drain
         && platform_matches(&placement.platforms, node)
@@ -46,10 +49,11 @@ pub fn placement_admits(node: &Node, placement: &Placement) -> bool {
             .is_ok_and(|all| all.iter().all(|constraint| constraint.matches(node)))
 }
 
-/// Whether the replacement of `task` may start now, although the task may still be stopping on `node`.
+/// Whether the replacement of `task` may start now, although the task may still be stopping on
+/// `node`.
 ///
-/// A task that is fenced, does a job, or writes to files that could be on shared storage must have exited first. It is
-/// replaced when its node reports that, or is down.
+/// A task that is fenced, does a job, or writes to files that could be on shared storage must have
+/// exited first. It is replaced when its node reports that, or is down.
 pub(crate) fn is_released(node: &Node, task: &Task) -> bool {
     let has_data = |mount: &Mount| match &mount.kind {
         MountKind::Volume { name, options, .. } => !name.is_empty() || !options.is_empty(),
@@ -68,8 +72,8 @@ pub fn is_on_down_node(state: &State, task: &Task) -> bool {
     holds_node(task) && node.is_some_and(|node| node.is_down() || is_released(node, task))
 }
 
-/// The longest fence timeout that a node may be going by. A jump of the clock does not end the time in which a former,
-/// longer one still counts.
+/// The longest fence timeout that a node may be going by. A jump of the clock does not end the time
+/// in which a former, longer one still counts.
 pub fn longest_fence_timeout(state: &State, now: Moment) -> Duration {
     let Some(cluster) = state.cluster() else { return fence::TIMEOUT_DEFAULT };
     let longest_ever = cluster.longest_fence_timeout(Timestamp(i64::MIN));

@@ -1,7 +1,7 @@
 //! A message as each kind of receiver expects it. Pure.
 //!
-//! Names, reasons, quotes, releases and commands are hostile. They reach no header, and a chat gets them only inside one block of code
-//! that they can't close.
+//! Names, reasons, quotes, releases and commands are hostile. They reach no header, and a chat gets
+//! them only inside one block of code that they can't close.
 
 use crate::conditions::meaning;
 use http::header::{CONTENT_TYPE, HeaderName};
@@ -13,7 +13,8 @@ use shoal_model::error::printable;
 use shoal_model::quote::Quote;
 use std::time::Duration;
 
-/// The alerts in a text for people take at most so many bytes. Discord refuses more than 2,000 characters in all.
+/// The alerts in a text for people take at most so many bytes. Discord refuses more than 2,000
+/// characters in all.
 const TEXT_BYTES_MAX: usize = 1_500;
 /// The most bytes of one line of such a text.
 const LINE_BYTES_MAX: usize = 500;
@@ -39,7 +40,8 @@ pub(super) struct Content {
 pub(super) enum Sender<'a> {
     /// A valid name that the user has chosen.
     Named(&'a str),
-    /// The beginning of the cluster's id. Programs tell clusters apart by it, but a title, which is for people, leaves it out.
+    /// The beginning of the cluster's id. Programs tell clusters apart by it, but a title, which is
+    /// for people, leaves it out.
     Id(&'a str),
 }
 
@@ -97,7 +99,8 @@ fn gravest(alerts: &[Alert]) -> Option<Severity> {
         .max()
 }
 
-/// One line of our own words, which is what a phone shows: `[shop] critical: node down; resolved: crash loop`.
+/// One line of our own words, which is what a phone shows:
+/// `[shop] critical: node down; resolved: crash loop`.
 fn title(cluster: &str, alerts: &[Alert]) -> String {
     let half = |word: &str, is_end: bool| {
         let mut kinds = Vec::new();
@@ -321,7 +324,8 @@ fn alertmanager<'a>(
                 command: &it.command,
                 release: it.release.as_deref(),
             },
-            // It refuses an alert that ends before it starts, which another leader's clock could cause.
+            // It refuses an alert that ends before it starts, which another leader's clock could
+            // cause.
             starts_at: it.since.min(end).rfc3339(),
             ends_at: end.rfc3339(),
         }

@@ -1,8 +1,9 @@
 //! Tells receivers when conditions begin and end. See `docs/reference/alerts.md`.
 //!
-//! A message is stored before it is sent, and removed when the receiver has taken it, so any leader continues with the
-//! same id. A manager without a leader does the same for the lost quorum, with a file in place of Raft. Nothing else
-//! ever waits for a receiver, and no error or log line holds the path of a receiver's URL.
+//! A message is stored before it is sent, and removed when the receiver has taken it, so any leader
+//! continues with the same id. A manager without a leader does the same for the lost quorum, with a
+//! file in place of Raft. Nothing else ever waits for a receiver, and no error or log line holds
+//! the path of a receiver's URL.
 
 mod cluster;
 mod forms;

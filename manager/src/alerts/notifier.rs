@@ -1,6 +1,8 @@
-//! Keeps the outbox of each receiver up to date, and at most one request to each receiver under way.
+//! Keeps the outbox of each receiver up to date, and at most one request to each receiver under
+//! way.
 //!
-//! The caller stores the outboxes: the leader in Raft (`cluster`), and a manager without a leader in a file (`quorum`).
+//! The caller stores the outboxes: the leader in Raft (`cluster`), and a manager without a leader
+//! in a file (`quorum`).
 
 use super::outbox::{self, Inputs};
 use super::send::{SendError, send};
@@ -22,7 +24,8 @@ use tracing::{info, warn};
 /// The pauses after failed requests.
 const BACKOFF: Backoff =
     Backoff::new(Duration::from_secs(1), Duration::from_secs(60)).without_jitter();
-/// Bounds the wait that a receiver may ask for, and a wait for a time of the wall clock, which may jump.
+/// Bounds the wait that a receiver may ask for, and a wait for a time of the wall clock, which may
+/// jump.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
 /// The wait for a leader, or after an outbox could not be stored.
 pub(super) const RETRY_PERIOD: Duration = Duration::from_millis(500);
@@ -64,7 +67,8 @@ struct Delivery {
 /// The result of [`Notifier::pass`].
 #[derive(Default)]
 pub(super) struct Round<'a> {
-    /// The outboxes that must be stored. Their receivers get no request until a later pass finds them stored.
+    /// The outboxes that must be stored. Their receivers get no request until a later pass finds
+    /// them stored.
     pub(super) changed: Vec<(&'a Receiver, Outbox)>,
     /// The time until more is due, even if nothing changes.
     pub(super) wake_after: Option<Duration>,
@@ -82,7 +86,8 @@ impl Notifier {
         }
     }
 
-    /// Waits until a request has ended, and keeps its outcome for the next pass. The wait may be cancelled.
+    /// Waits until a request has ended, and keeps its outcome for the next pass. The wait may be
+    /// cancelled.
     pub(super) async fn request_ended(&mut self) {
         let (receiver_id, outcome) = self.requests.next_ended().await;
         let Some(delivery) = self.deliveries.get_mut(&receiver_id) else { return };
@@ -107,8 +112,9 @@ impl Notifier {
         delivery.outcome = Some(outcome);
     }
 
-    /// Works out the outboxes for these conditions, and starts the requests that are due. `stored` returns a receiver's
-    /// outbox as it is stored, or `None` if that receiver gets nothing from this notifier.
+    /// Works out the outboxes for these conditions, and starts the requests that are due. `stored`
+    /// returns a receiver's outbox as it is stored, or `None` if that receiver gets nothing from
+    /// this notifier.
     pub(super) fn pass<'a, 'c>(
         &mut self,
         state: &'a State,
@@ -186,7 +192,8 @@ impl Notifier {
         let request = send(state, &receiver.spec, &message, at);
         let consensus = (self.sender == Sender::Leader).then(|| self.context.consensus.clone());
         let request = async move {
-            // A leader that is cut off must not repeat its successor's messages, nor send the heartbeat of a healthy cluster.
+            // A leader that is cut off must not repeat its successor's messages, nor send the
+            // heartbeat of a healthy cluster.
             while let Some(consensus) = &consensus
                 && consensus.read_barrier().await.is_err()
             {

@@ -13,12 +13,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The most conditions that a receiver is told to be active at once. More are sent when others have ended. With
-/// [`QUEUED_ALERTS_MAX`] it keeps an outbox within one Raft entry.
+/// The most conditions that a receiver is told to be active at once. More are sent when others have
+/// ended. With [`QUEUED_ALERTS_MAX`] it keeps an outbox within one Raft entry.
 pub(super) const ANNOUNCED_MAX: usize = 300;
 /// This many of those places are reserved for critical conditions.
 pub(super) const ANNOUNCED_CRITICAL_RESERVE: usize = 100;
-/// The bounds of a queue. When it is full, a change is sent only if it still holds once there is room.
+/// The bounds of a queue. When it is full, a change is sent only if it still holds once there is
+/// room.
 const QUEUED_ALERTS_MAX: usize = 300;
 pub(super) const QUEUED_MESSAGES_MAX: usize = 32;
 /// A message that the receiver calls invalid holds up later ones only until it is this old.
@@ -35,7 +36,8 @@ pub(super) struct Inputs<'a> {
     pub(super) now: Timestamp,
 }
 
-/// Queues a message if one is due. Returns the time after which another may be, even if nothing changes.
+/// Queues a message if one is due. Returns the time after which another may be, even if nothing
+/// changes.
 pub(super) fn compose(
     outbox: &mut Outbox,
     spec: &ReceiverSpec,
@@ -64,7 +66,8 @@ pub(super) fn compose(
     let mut alerts: Vec<_> = (changes.iter().take(QUEUED_ALERTS_MAX - queued))
         .map(|change| change.alert(inputs.state))
         .collect();
-    // Whoever reads a chat has no right in the cluster. Without its quote, a condition holds no password.
+    // Whoever reads a chat has no right in the cluster. Without its quote, a condition holds no
+    // password.
     for alert in alerts.iter_mut().filter(|_| !spec.gets_quotes) {
         alert.condition = alert.condition.clone().without_quote();
     }
@@ -75,8 +78,8 @@ pub(super) fn compose(
     Some(spec.period)
 }
 
-/// Records how a request has ended. `sent` is `None` for one that carried no message of the queue. Repeating this
-/// changes nothing.
+/// Records how a request has ended. `sent` is `None` for one that carried no message of the queue.
+/// Repeating this changes nothing.
 pub(super) fn settle(
     outbox: &mut Outbox,
     sent: Option<MessageId>,
@@ -100,7 +103,8 @@ pub(super) fn settle(
     outbox.trouble = Some(Trouble { since, message: err.to_string() });
 }
 
-/// Drops the first message. The conditions that only this message announced are sent again if they last.
+/// Drops the first message. The conditions that only this message announced are sent again if they
+/// last.
 fn give_up_first(outbox: &mut Outbox) {
     let mut alerts = outbox.queue.remove(0).alerts;
     alerts.retain(|alert| !matches!(alert.transition, Transition::Ended { .. }));

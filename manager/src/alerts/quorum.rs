@@ -1,7 +1,7 @@
 //! Every manager's alerts about a lost quorum.
 //!
-//! They are needed exactly when there is no leader and Raft takes no write. So this is not one of the leader's loops, and
-//! it keeps its outboxes in a file.
+//! They are needed exactly when there is no leader and Raft takes no write. So this is not one of
+//! the leader's loops, and it keeps its outboxes in a file.
 
 use super::notifier::{Notifier, RETRY_PERIOD, Sender, WAIT_MAX};
 use crate::conditions::lost_quorum::leader;
@@ -18,10 +18,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The file in a manager's directory with its outboxes. It lets the manager send the end of the alert after a restart.
+/// The file in a manager's directory with its outboxes. It lets the manager send the end of the
+/// alert after a restart.
 pub(crate) const FILE_NAME: &str = "alerts";
 
-/// A disk that hangs may be why the quorum is lost, so the alert waits no longer than this for that file.
+/// A disk that hangs may be why the quorum is lost, so the alert waits no longer than this for that
+/// file.
 const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Sends receivers the condition `quorum_lost` of one manager.
@@ -91,8 +93,8 @@ impl QuorumAlerts {
         Some(Duration::ZERO)
     }
 
-    /// The state with the receivers and silences, and the condition if this manager has it. `None` while it does not know
-    /// yet whether the quorum is back.
+    /// The state with the receivers and silences, and the condition if this manager has it. `None`
+    /// while it does not know yet whether the quorum is back.
     fn read(&self) -> Option<(Arc<State>, Option<Condition>)> {
         let view = self.context.store.view();
         let lost = self.context.lost_quorum.borrow().clone();

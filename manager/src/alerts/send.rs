@@ -21,7 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const CLUSTER_ID_CHARS: usize = 12;
 const CAUSE_CHARS_MAX: usize = 200;
 
-/// Why a receiver did not take a request. It holds neither the URL's path nor the answer's body, which may repeat it.
+/// Why a receiver did not take a request. It holds neither the URL's path nor the answer's body,
+/// which may repeat it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     #[error("it answers `{status}`")]
@@ -46,7 +47,8 @@ impl SendError {
 
 impl From<RequestError> for SendError {
     fn from(err: RequestError) -> Self {
-        // The outermost error of a connection names the path, and those in between only name the libraries' layers.
+        // The outermost error of a connection names the path, and those in between only name the
+        // libraries' layers.
         let innermost = std::iter::successors(err.source(), |&cause| cause.source()).last();
         let cause = innermost.map_or_else(|| "its URL is not valid".to_owned(), chain);
         Self::Connection { cause: printable(&cause, CAUSE_CHARS_MAX) }
@@ -116,7 +118,8 @@ pub(super) fn signature(key: &[u8], id: &str, seconds: &str, body: &[u8]) -> Str
 async fn request(url: &str, method: Method, content: Content) -> Result<(), SendError> {
     let url = shoal_http::parse_url(url)?;
     let proxies = (!shoal_http::is_loopback(&url)).then(Proxies::default);
-    // A new client reads the machine's authorities from disk, so one that was installed since counts at once.
+    // A new client reads the machine's authorities from disk, so one that was installed since
+    // counts at once.
     let client = shoal_spawn::spawn_blocking(move || {
         Client::new(Trust::Authorities(Vec::new()), None, proxies.as_ref())
     });

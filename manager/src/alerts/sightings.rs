@@ -1,4 +1,5 @@
-//! How long each condition has been there, or gone. A new leader starts afresh, which can only delay an end.
+//! How long each condition has been there, or gone. A new leader starts afresh, which can only
+//! delay an end.
 
 use shoal_model::Timestamp;
 use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
@@ -19,7 +20,8 @@ pub(super) const fn key(condition: &Condition) -> Key {
     (condition.kind, condition.subject)
 }
 
-/// The conditions of the last look, with their recent past. All times here are by a clock that never jumps.
+/// The conditions of the last look, with their recent past. All times here are by a clock that
+/// never jumps.
 #[derive(Debug, Default)]
 pub(super) struct Sightings {
     first_at: Option<Timestamp>,
@@ -52,10 +54,12 @@ impl Sightings {
             let sighting = self.all.entry(*key).or_default();
             let has_returned = sighting.gone_at.take().is_some();
             sighting.returns = sighting.returns.saturating_add(has_returned.into());
-            // The time under the last leader counts, or leaders that change quickly would never send anything.
+            // The time under the last leader counts, or leaders that change quickly would never
+            // send anything.
             let at = match (is_first, sighting.reached_at.is_empty()) {
                 (true, _) => condition.since.min(now),
-                // The grace period before it was stored counts too, so that the two waits don't add up.
+                // The grace period before it was stored counts too, so that the two waits don't add
+                // up.
                 (false, true) => {
                     let grace_ns = condition.meta.created_at.0.saturating_sub(condition.since.0);
                     Timestamp(now.0.saturating_sub(grace_ns.max(0)))
@@ -77,7 +81,8 @@ impl Sightings {
         Some(self.now.since(*self.all.get(&key)?.reached_at.get(&severity)?))
     }
 
-    /// How long a condition has been gone, and how long it must be until a receiver with this `wait` is told.
+    /// How long a condition has been gone, and how long it must be until a receiver with this
+    /// `wait` is told.
     pub(super) fn absence(&self, key: Key, wait: Duration) -> (Duration, Duration) {
         let sighting = self.all.get(&key);
         let gone_at =

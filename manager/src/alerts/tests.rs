@@ -249,8 +249,9 @@ async fn an_error_names_the_cause_and_no_secret_of_the_url() {
     assert!(text.contains("Connection refused") && !text.contains("hush"), "{text}");
 }
 
-/// `script` says which conditions there are from which second on. Each is a letter, and a capital one is critical.
-/// `expected` has the messages with their seconds: `+` began, `^` worsened, `-` ended.
+/// `script` says which conditions there are from which second on. Each is a letter, and a capital
+/// one is critical. `expected` has the messages with their seconds: `+` began, `^` worsened, `-`
+/// ended.
 fn check(script: &str, expected: &str) {
     assert_eq!(Run::default().play(script), expected, "{script}");
 }

@@ -1,9 +1,11 @@
 //! From the loads of a service's tasks to its number of replicas. Pure: the time is an argument.
 //!
-//! The rule is that of Kubernetes. The replicas that are needed are the total use divided by the target for one. A task
-//! without a measurement counts as idle for a rise, and as being at its target for a fall, so it causes neither.
+//! The rule is that of Kubernetes. The replicas that are needed are the total use divided by the
+//! target for one. A task without a measurement counts as idle for a rise, and as being at its
+//! target for a fall, so it causes neither.
 //!
-//! Memory differs from the CPU in that each task needs some without any load. More tasks don't make that part smaller.
+//! Memory differs from the CPU in that each task needs some without any load. More tasks don't make
+//! that part smaller.
 
 use shoal_model::automation::{Autoscale, TaskLoad};
 use shoal_model::resources::ResourceRequirements;
@@ -13,10 +15,12 @@ use std::time::Duration;
 /// The count stays while the use is within this share of its target.
 const TOLERANCE_PERCENT: u128 = 10;
 
-/// A worker's task counts for at most this many times the target, unless a task on another node is as busy.
+/// A worker's task counts for at most this many times the target, unless a task on another node is
+/// as busy.
 const UNCONFIRMED_FACTOR_MAX: u64 = 2;
 
-/// A task that uses less than this does no work that another replica could take over. 1,000 is one processor.
+/// A task that uses less than this does no work that another replica could take over. 1,000 is one
+/// processor.
 const IDLE_MILLI_CPUS: u64 = 20;
 
 /// The loads that one node has reported, of tasks that serve and have warmed up.
@@ -50,7 +54,8 @@ pub(super) struct Scale {
 /// Remembers what one service has lately needed.
 pub(super) struct Scaler {
     settings: Autoscale,
-    /// The needs within the delay that no later one has reached, so the first is the highest. Empty before the first round.
+    /// The needs within the delay that no later one has reached, so the first is the highest. Empty
+    /// before the first round.
     needs: VecDeque<(Duration, u64)>,
     /// A version of the tasks' spec, and the least memory that a task has needed since that came.
     least_memory: Option<(u64, u64)>,
@@ -72,7 +77,8 @@ struct Demand {
 struct Resource {
     name: &'static str,
     read: fn(&TaskLoad) -> u64,
-    /// Whether a task beyond the replicas, such as a canary, only takes a part of what the others would use.
+    /// Whether a task beyond the replicas, such as a canary, only takes a part of what the others
+    /// would use.
     is_shared_out: bool,
 }
 
@@ -94,7 +100,8 @@ impl Scaler {
         }
     }
 
-    /// Whether the last round found more memory in use than the target, and no number of replicas would change that.
+    /// Whether the last round found more memory in use than the target, and no number of replicas
+    /// would change that.
     pub(super) const fn is_memory_target_too_low(&self) -> bool {
         self.is_memory_target_too_low
     }
@@ -107,7 +114,8 @@ impl Scaler {
         let memory = memory.map(|demand| self.without_futile_rise(demand, round));
         let demand = cpu.into_iter().chain(memory).max_by_key(|demand| demand.replicas);
         let mut need = demand.as_ref().map_or(present, |demand| demand.replicas);
-        // Nothing is known of the time before the first round, so a new leader also waits for the whole delay.
+        // Nothing is known of the time before the first round, so a new leader also waits for the
+        // whole delay.
         if round.is_updating || self.needs.is_empty() {
             need = need.max(present);
         }
@@ -229,8 +237,8 @@ mod tests {
         warm_up_ms: None,
     };
 
-    /// Nodes have `|` between them, and a manager begins with `M`. Each number is one task's percentage of a CPU, and
-    /// after a `/` its MiB.
+    /// Nodes have `|` between them, and a manager begins with `M`. Each number is one task's
+    /// percentage of a CPU, and after a `/` its MiB.
     fn reports(text: &str) -> Vec<Report> {
         let load = |word: &str| {
             let (cpu, memory) = word.split_once('/').unwrap_or((word, "0"));
@@ -379,8 +387,9 @@ mod tests {
         }
     }
 
-    /// Plays a recording of the total load in percent of a CPU, one number a minute. `-` is a minute without
-    /// measurements, and `L` one in which a new leader begins. Returns the count after each minute.
+    /// Plays a recording of the total load in percent of a CPU, one number a minute. `-` is a
+    /// minute without measurements, and `L` one in which a new leader begins. Returns the count
+    /// after each minute.
     fn replay(replicas: u64, recording: &str) -> String {
         let settings = Autoscale { down_delay_ms: None, ..RANGE };
         let (mut scaler, mut replicas, mut counts) = (Scaler::new(settings), replicas, Vec::new());

@@ -1,6 +1,8 @@
-//! Follows the tag of one service: asks its registry, and starts an ordinary update when the digest has changed.
+//! Follows the tag of one service: asks its registry, and starts an ordinary update when the digest
+//! has changed.
 //!
-//! Only registries are asked. An image that a node has made is never taken, so no node can start an update.
+//! Only registries are asked. An image that a node has made is never taken, so no node can start an
+//! update.
 
 use super::notes::{self, Field, News};
 use super::sources::Sources;
@@ -90,8 +92,8 @@ pub(super) async fn run(
     }
 }
 
-/// The service, unless an update or a deployment is under way, or the user holds one. An update that has failed is no
-/// obstacle, because the next image may be the correction.
+/// The service, unless an update or a deployment is under way, or the user holds one. An update
+/// that has failed is no obstacle, because the next image may be the correction.
 fn at_rest(state: &State, id: ServiceId) -> Option<Arc<Service>> {
     let service = state.service(id).filter(|service| !service.pending_delete)?;
     let is_busy = service.update_status.as_ref().is_some_and(|status| {
@@ -149,7 +151,8 @@ async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, F
         );
         return Ok(Found::Nothing(News::Fact(text)));
     }
-    // An image that was built in the cluster has a name of Docker Hub too, and that may belong to a stranger.
+    // An image that was built in the cluster has a name of Docker Hub too, and that may belong to a
+    // stranger.
     if name.registry() == "docker.io" {
         let unknown = FollowError::NotFromHub { tag: tag.clone(), service: spec.name.clone() };
         let Some(own) = running.digest() else { return Err(unknown) };
@@ -186,7 +189,8 @@ async fn confirm(
     })
 }
 
-/// Those of the service's platforms that the image has. None is added, because the user may have chosen them.
+/// Those of the service's platforms that the image has. None is added, because the user may have
+/// chosen them.
 fn narrowed(own: &[Platform], mut offered: Vec<Platform>) -> Option<Vec<Platform>> {
     // An index lists its attestations under this platform.
     offered.retain(|platform| platform.os != "unknown");
@@ -226,7 +230,8 @@ async fn update(
             if let StoreAction::Update(Object::Service(service)) = action {
                 // Nobody has deployed the service, so one of 0.1.0 is updated as it always was.
                 service.defaults = stored.defaults;
-                // A tag that returns to an earlier image rolls nothing back, so it may move forward again.
+                // A tag that returns to an earlier image rolls nothing back, so it may move forward
+                // again.
                 service.automation.rolled_back.clone_from(&stored.automation.rolled_back);
                 let text = format!("the tag has moved, and an update to `{image}` was started");
                 service.automation.following = Some(Note::new(now, &text, false));

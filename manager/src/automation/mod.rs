@@ -1,7 +1,8 @@
-//! Changes services without a user: scales them by their load, and follows the tags of their images.
+//! Changes services without a user: scales them by their load, and follows the tags of their
+//! images.
 //!
-//! Each such setting of a service has a job of its own on the leader, so a slow node or registry delays no other
-//! service. What must outlive a leader is in the service.
+//! Each such setting of a service has a job of its own on the leader, so a slow node or registry
+//! delays no other service. What must outlive a leader is in the service.
 //!
 //! * `decision`: from loads to a number of replicas. Pure.
 //! * `scale`, `follow`: the two loops. `sources`: what they ask of nodes and registries.
@@ -97,7 +98,8 @@ impl Reconciler for Supervisor {
     }
 }
 
-/// The jobs of one kind, each with the setting that it was started for. They never end by themselves.
+/// The jobs of one kind, each with the setting that it was started for. They never end by
+/// themselves.
 struct Running<T> {
     settings: BTreeMap<ServiceId, T>,
     jobs: Jobs<ServiceId, ()>,
@@ -108,7 +110,8 @@ impl<T: Copy + PartialEq> Running<T> {
         Self { settings: BTreeMap::new(), jobs: Jobs::default() }
     }
 
-    /// Aborts the service's job if its setting has changed, and starts one for the `wanted` setting.
+    /// Aborts the service's job if its setting has changed, and starts one for the `wanted`
+    /// setting.
     fn set(
         &mut self,
         id: ServiceId,

@@ -8,7 +8,8 @@ use shoal_rules::service::written;
 use shoal_store::State;
 use std::time::Duration;
 
-/// The least time before one problem replaces another. A registry may word each of its errors differently.
+/// The least time before one problem replaces another. A registry may word each of its errors
+/// differently.
 const PROBLEM_PAUSE: Duration = Duration::from_secs(600);
 
 /// Where a loop keeps its note.

@@ -53,7 +53,8 @@ pub(super) async fn run(
         let Some(service) = state.service(id) else { continue };
         let Some(replicas) = service.spec.autoscaled_replicas() else { continue };
         let status = service.update_status.as_ref();
-        // New tasks would get the version that has failed, or that the user has stopped. Beside a canary they don't.
+        // New tasks would get the version that has failed, or that the user has stopped. Beside a
+        // canary they don't.
         let is_paused =
             status.is_some_and(|status| status.state.is_paused() && status.canary.is_none());
         let mut tasks = measurable(&state, service, settings.warm_up(), context.clock.now());
@@ -101,7 +102,8 @@ fn unmeasured(replicas: u64, is_paused: bool) -> News {
     News::Problem(format!("autoscaling holds at {replicas} replicas: {why}"))
 }
 
-/// Whether a task has a volume although the spec mounts none. The user may not know that its data ends with the task.
+/// Whether a task has a volume although the spec mounts none. The user may not know that its data
+/// ends with the task.
 fn has_image_volume(state: &State, service: &Service) -> bool {
     let mounts = &service.spec.task.container.mounts;
     let mut wanted =
@@ -154,7 +156,8 @@ async fn ask(nodes: &Nodes, state: &State, tasks: BTreeMap<NodeId, WarmTasks>) -
 
 /// Writes the count, unless the service has changed since it was `measured`.
 ///
-/// This is no update: it makes no version, resumes nothing, and leaves the spec of a rollback in place.
+/// This is no update: it makes no version, resumes nothing, and leaves the spec of a rollback in
+/// place.
 async fn write(context: &Context, measured: &Service, scale: &Scale) -> Result<(), Failure> {
     let decide = |state: &State| {
         let same = state
@@ -169,7 +172,8 @@ async fn write(context: &Context, measured: &Service, scale: &Scale) -> Result<(
 fn scaled(stored: &Service, scale: &Scale, now: Timestamp) -> Service {
     let mut service = stored.clone();
     service.spec.mode = ServiceMode::Replicated { replicas: scale.replicas };
-    // The load does not go away with a rollback. Only a spec with local data returns to its own count.
+    // The load does not go away with a rollback. Only a spec with local data returns to its own
+    // count.
     if let Some(previous) =
         service.previous_spec.as_mut().filter(|spec| spec.local_data().is_none())
     {

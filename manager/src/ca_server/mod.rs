@@ -1,8 +1,9 @@
 //! The certificate authority of the cluster: joining, re-admission, renewal.
 //!
-//! The leader hands a certificate out after everything that it rests on is committed: the use of the token, the
-//! node object, its role. Any other manager passes a request on, once. A node is its key: re-admission and renewal find
-//! the node by the key that signed the request, and a node that was removed gets nothing.
+//! The leader hands a certificate out after everything that it rests on is committed: the use of
+//! the token, the node object, its role. Any other manager passes a request on, once. A node is its
+//! key: re-admission and renewal find the node by the key that signed the request, and a node that
+//! was removed gets nothing.
 
 #[cfg(test)]
 mod tests;
@@ -67,7 +68,8 @@ impl CaServer {
         stream.reply(&answer).await
     }
 
-    /// Serves [`Method::Readmit`] and [`Method::RenewCertificate`]: both prove the key, and the key is the node.
+    /// Serves [`Method::Readmit`] and [`Method::RenewCertificate`]: both prove the key, and the key
+    /// is the node.
     ///
     /// # Errors
     /// The stream broke; the caller is gone.
@@ -87,8 +89,9 @@ impl CaServer {
         stream.reply(&answer).await
     }
 
-    /// Where a request of `peer` is executed. A request from another manager was already forwarded and makes no second
-    /// hop. A manager's own renewal looks the same, and is passed on if this manager does not lead.
+    /// Where a request of `peer` is executed. A request from another manager was already forwarded
+    /// and makes no second hop. A manager's own renewal looks the same, and is passed on if this
+    /// manager does not lead.
     fn next_hop(&self, peer: &Peer) -> Hop {
         let current = self.context.consensus.leadership().borrow().clone();
         match current {
@@ -133,8 +136,8 @@ impl CaServer {
 
     /// Exchanges a token for a node object and its first certificate.
     ///
-    /// The certificate is signed first and sent last, so a failure of the authority leaves no node behind and uses no
-    /// token up.
+    /// The certificate is signed first and sent last, so a failure of the authority leaves no node
+    /// behind and uses no token up.
     pub(crate) async fn join(&self, request: &JoinRequest) -> Result<CertificateResponse, Failure> {
         let state = self.context.fresh_view().await?;
         let signing_request = parse_request(&request.signing_request_der)?;
@@ -145,7 +148,8 @@ impl CaServer {
         if subject.node_id != new_id {
             return Ok(signed);
         }
-        // An external authority takes its time: the token may have changed, or another attempt may have been faster.
+        // An external authority takes its time: the token may have changed, or another attempt may
+        // have been faster.
         let state = self.context.store.view();
         let subject = admit(&state, request, digest, new_id, self.context.clock.now())?;
         if subject.node_id != new_id {
@@ -157,7 +161,8 @@ impl CaServer {
             request,
         )
         .await?;
-        // From here on a rotation of the root waits for this node. Before, it may have taken a step.
+        // From here on a rotation of the root waits for this node. Before, it may have taken a
+        // step.
         let state = self.context.store.view();
         let cluster = cluster_of(&state)?;
         if cluster.root_ca.certificate_der != signed.root_der {
@@ -176,7 +181,8 @@ impl CaServer {
         let role = node.spec.role;
         let create = StoreAction::Create(Object::Node(Box::new(node)));
         let created = if single_use::find(cluster_of(state)?, &request.secret).is_some() {
-            // The update names the cluster's version, so only one of two joins with the same token succeeds.
+            // The update names the cluster's version, so only one of two joins with the same token
+            // succeeds.
             let decide = |state: &State| {
                 let cluster = cluster_of(state)?;
                 let token = single_use::find(cluster, &request.secret).ok_or_else(unknown_token)?;
@@ -200,7 +206,8 @@ impl CaServer {
         Ok(())
     }
 
-    /// A new certificate for the node whose key signed the request, with the role that it should have now.
+    /// A new certificate for the node whose key signed the request, with the role that it should
+    /// have now.
     pub(crate) async fn renew(
         &self,
         request: &RenewRequest,
@@ -230,11 +237,13 @@ impl CaServer {
         self.issue(&state, &subject, &signing_request).await
     }
 
-    /// A new certificate for this manager out of its own store, for when its old one has expired and no manager can be
-    /// asked: a cluster that was switched off for longer than certificates live has no manager with a good one.
+    /// A new certificate for this manager out of its own store, for when its old one has expired
+    /// and no manager can be asked: a cluster that was switched off for longer than certificates
+    /// live has no manager with a good one.
     ///
-    /// This grants no new rights: anyone with this store has the authority's key, or an external authority decides.
-    /// The store may lag behind the node, so the caller names the root to sign with.
+    /// This grants no new rights: anyone with this store has the authority's key, or an external
+    /// authority decides. The store may lag behind the node, so the caller names the root to sign
+    /// with.
     ///
     /// # Errors
     /// The store does not know the key as a manager's, or holds no cluster yet.
@@ -288,7 +297,8 @@ fn admit(
     new_id: NodeId,
     now: Timestamp,
 ) -> Result<Subject, Failure> {
-    // The request is a claim, so a new field needs a rule. Only the key's digest and the availability are stored.
+    // The request is a claim, so a new field needs a rule. Only the key's digest and the
+    // availability are stored.
     let JoinRequest { secret, signing_request_der: _, availability: _, feature_level_max } =
         request;
     let cluster = cluster_of(state)?;
@@ -297,7 +307,8 @@ fn admit(
         return Err(Failure::new(ErrorCode::FailedPrecondition, reason));
     }
     let (node_id, role) = match state.node_by_key(digest) {
-        // An earlier attempt has used the token, and ended before the node was in place: the same key is the same node.
+        // An earlier attempt has used the token, and ended before the node was in place: the same
+        // key is the same node.
         Some(known) => (known.id, role_now(known)),
         None => {
             usable?;

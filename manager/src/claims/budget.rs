@@ -1,4 +1,5 @@
-//! How much one node may make the leader write to Raft: a token bucket for each node and kind of write.
+//! How much one node may make the leader write to Raft: a token bucket for each node and kind of
+//! write.
 
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -15,7 +16,8 @@ pub(super) const WRITE_BURST_BYTES: u64 = 2 << 20;
 /// Bytes per second that a node may go on writing in one lane.
 pub(super) const WRITE_BYTES_PER_S: u64 = 64 << 10;
 
-/// A kind of write. Each has its own budget, so that busy tasks never delay their node's description.
+/// A kind of write. Each has its own budget, so that busy tasks never delay their node's
+/// description.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// The node's description, volumes, holds and farewells.
@@ -29,7 +31,8 @@ pub(crate) enum Lane {
 }
 
 impl Lane {
-    /// The least that a write costs. A change of a node makes work for the loops and for all other nodes.
+    /// The least that a write costs. A change of a node makes work for the loops and for all other
+    /// nodes.
     const fn bytes_min(self) -> u64 {
         match self {
             Self::Node => 32 << 10,
@@ -38,7 +41,8 @@ impl Lane {
     }
 }
 
-/// The write budgets of all nodes. They outlive sessions, so reconnecting gains nothing. Clones share them.
+/// The write budgets of all nodes. They outlive sessions, so reconnecting gains nothing. Clones
+/// share them.
 #[derive(Debug, Clone, Default)]
 pub struct Budgets {
     /// When each bucket will be full again.
@@ -46,7 +50,8 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    /// Charges the node for writing `value`. A value of any size passes while something is left, and makes a debt.
+    /// Charges the node for writing `value`. A value of any size passes while something is left,
+    /// and makes a debt.
     ///
     /// # Errors
     /// [`ErrorCode::Unavailable`]: nothing is left for now.

@@ -17,7 +17,8 @@ const ENTRIES_MAX: usize = 1_024;
 /// Bytes of a container's or a network's name in a request for addresses.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Bytes that the attachments of one node may take in the store, where each also counts [`ATTACHMENT_BYTES_MIN`].
+/// Bytes that the attachments of one node may take in the store, where each also counts
+/// [`ATTACHMENT_BYTES_MIN`].
 pub(super) const ATTACHMENTS_BYTES_MAX: usize = 4 << 20;
 const ATTACHMENT_BYTES_MIN: usize = 512;
 
@@ -123,7 +124,8 @@ impl Claim for Vec<HeldImage> {
 }
 
 impl Claim for ImageRequest {
-    /// Digests and image names are checked as they are decoded. Only those in a list of images are kept.
+    /// Digests and image names are checked as they are decoded. Only those in a list of images are
+    /// kept.
     fn bounded(self, reporter: Reporter<'_>) -> Result<Self, RpcError> {
         Ok(match self {
             Self::Announce(list) => Self::Announce(list.bounded(reporter)?),

@@ -29,7 +29,8 @@ const VOLUME_PLUGINS_MAX: usize = 64;
 /// Bytes of a root certificate.
 const ROOT_BYTES_MAX: usize = 32 << 10;
 
-/// The most of any resource: a million CPUs, or 1 PiB. The sum over thousands of nodes still fits 64 bits.
+/// The most of any resource: a million CPUs, or 1 PiB. The sum over thousands of nodes still fits
+/// 64 bits.
 const AMOUNT_MAX: i64 = 1 << 50;
 
 /// The description without its bad parts, which its `corrections` name.
@@ -67,8 +68,8 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         engine_version: notes
             .fix("version", &engine_version, |it| printable_bytes(it, WORD_BYTES_MAX)),
         engine_labels: notes.fix("engine labels", &engine_labels, labels),
-        // The level needs no bound, because it is only compared: a node with too low a level is refused, and the
-        // cluster uses the lowest level of its nodes.
+        // The level needs no bound, because it is only compared: a node with too low a level is
+        // refused, and the cluster uses the lowest level of its nodes.
         feature_level_max,
         control_addr: notes.fix("advertised address", &control_addr, |it| it.filter(is_usable)),
         bulk_addr: notes.fix("bulk address", &bulk_addr, |it| it.filter(is_usable)),
@@ -119,7 +120,8 @@ impl Corrections {
     }
 }
 
-/// Only ASCII is kept, because a letter of another script can look like a Latin one, or equal it in lower case.
+/// Only ASCII is kept, because a letter of another script can look like a Latin one, or equal it in
+/// lower case.
 fn plain_hostname(name: &str) -> String {
     let plain = |it: char| if it.is_ascii_graphic() || it == ' ' { it } else { '-' };
     let name: String = name.chars().take(NODE_HOSTNAME_BYTES_MAX).map(plain).collect();
@@ -133,7 +135,8 @@ fn amounts(Resources { nano_cpus, memory_bytes }: Resources) -> Resources {
     }
 }
 
-/// A label that does not fit is skipped, so that it does not take the others with it: constraints depend on them.
+/// A label that does not fit is skipped, so that it does not take the others with it: constraints
+/// depend on them.
 fn labels(all: &Labels) -> Labels {
     let mut room = ENGINE_LABELS_BYTES_MAX;
     let fits = |(key, value): &(&String, &String)| {
@@ -168,7 +171,8 @@ fn generic(all: &GenericResources) -> GenericResources {
     kept
 }
 
-/// What a node says about btrfs and programs only decides whether it is offered data, and constraints still limit that.
+/// What a node says about btrfs and programs only decides whether it is offered data, and
+/// constraints still limit that.
 fn volume_support(VolumeSupport { btrfs, plugins, programs }: &VolumeSupport) -> VolumeSupport {
     let is_plain =
         |VolumePlugin { name, is_global: _ }: &&VolumePlugin| is_printable(name, WORD_BYTES_MAX);
@@ -183,22 +187,24 @@ fn roots(trust: &Trust) -> Trust {
     if fits { trust.clone() } else { Trust::default() }
 }
 
-/// Whose keys these are is judged when they are written, and the feed decides where the port counts.
+/// Whose keys these are is judged when they are written, and the feed decides where the port
+/// counts.
 fn keys(reported: WireGuardDescription) -> WireGuardDescription {
     let WireGuardDescription { public_key, next_key, port, backend } = reported;
     let next_key = next_key.filter(|key| *key != public_key);
     WireGuardDescription { public_key, next_key, port, backend }
 }
 
-/// VPN clients split the default route into parts such as 0.0.0.0/1 and 128.0.0.0/1. Those are no networks of the
-/// machine, and nothing to warn about.
+/// VPN clients split the default route into parts such as 0.0.0.0/1 and 128.0.0.0/1. Those are no
+/// networks of the machine, and nothing to warn about.
 fn without_halves(mut networks: Vec<IpNet>) -> Vec<IpNet> {
     networks.retain(|net| net.prefix_len() >= 8);
     networks
 }
 
-/// Whether a machine can have the address outside of the mesh. A link-local IPv6 address means another machine on each
-/// link, and an IPv4 address in IPv6's form would escape every comparison with its plain form.
+/// Whether a machine can have the address outside of the mesh. A link-local IPv6 address means
+/// another machine on each link, and an IPv4 address in IPv6's form would escape every comparison
+/// with its plain form.
 fn is_of_machine(state: &State, ip: IpAddr) -> bool {
     let is_ambiguous =
         matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local() || ip.to_ipv4_mapped().is_some());

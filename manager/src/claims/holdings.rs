@@ -6,7 +6,8 @@ use shoal_model::images::{
 };
 use shoal_model::spec::Platform;
 
-/// Bytes that one node's list may take in the leader's memory. [`HOLDINGS_MAX`] ordinary images fit.
+/// Bytes that one node's list may take in the leader's memory. [`HOLDINGS_MAX`] ordinary images
+/// fit.
 const LIST_BYTES_MAX: usize = 8 << 20;
 
 /// What a digest takes in the leader's index, and what a name takes beside its text.

@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 
 const PROBLEM_BYTES_MAX: usize = 512;
 
-/// Keeps only the routes and tasks that exist. The numbers are shown, and can begin a survey. They decide nothing.
+/// Keeps only the routes and tasks that exist. The numbers are shown, and can begin a survey. They
+/// decide nothing.
 pub(crate) fn proxy_report(state: &State, report: ProxyReport) -> ProxyReport {
     let ProxyReport { problem, mut routes, mut tasks } = report;
     routes.retain(|key, _| state.route(key).is_some());
@@ -21,8 +22,8 @@ pub(crate) fn proxy_report(state: &State, report: ProxyReport) -> ProxyReport {
     }
 }
 
-/// Keeps only the routes and services that exist, each with its fixed number of counts. These may be lies, so
-/// `shoal_rules::judge` wants the word of a second node wherever the cluster has one.
+/// Keeps only the routes and services that exist, each with its fixed number of counts. These may
+/// be lies, so `shoal_rules::judge` wants the word of a second node wherever the cluster has one.
 pub(crate) fn survey_answer(state: &State, answer: SurveyAnswer) -> SurveyAnswer {
     let SurveyAnswer { mut routes, mut services } = answer;
     routes.retain(|key, _| state.route(key).is_some());
@@ -30,12 +31,14 @@ pub(crate) fn survey_answer(state: &State, answer: SurveyAnswer) -> SurveyAnswer
     SurveyAnswer { routes, services }
 }
 
-/// Keeps only the tasks that exist. A node can delay the stop of any task by this, but not beyond its drain timeout.
+/// Keeps only the tasks that exist. A node can delay the stop of any task by this, but not beyond
+/// its drain timeout.
 pub(crate) fn draining(state: &State, tasks: BTreeSet<TaskId>) -> BTreeSet<TaskId> {
     tasks.into_iter().filter(|id| state.task(*id).is_some()).collect()
 }
 
-/// Keeps only the other nodes that exist. The result is a condition of the `reporter`, and nothing is decided by it.
+/// Keeps only the other nodes that exist. The result is a condition of the `reporter`, and nothing
+/// is decided by it.
 pub(crate) fn suspects(
     state: &State,
     reporter: NodeId,

@@ -5,8 +5,8 @@ use shoal_model::spec::MountKind;
 use shoal_model::{Node, NodeDescription, NodeId, Service, Timestamp};
 use shoal_store::{State, key_holder, name_holder};
 
-/// Takes out of a bounded description of `node` what belongs to other nodes, and says so in its `corrections`. `addr`
-/// is where the node's session comes from.
+/// Takes out of a bounded description of `node` what belongs to other nodes, and says so in its
+/// `corrections`. `addr` is where the node's session comes from.
 ///
 /// The result depends on the other nodes, so it must be made again while it has corrections.
 pub(crate) fn yield_to_rivals(
@@ -53,7 +53,8 @@ fn substitute(wanted: &str, node_id: NodeId) -> String {
     format!("{}-{:.ID_CHARS$}", &wanted[..end], node_id.to_string())
 }
 
-/// Whether tasks of the service would move, or get other data, if the node called `name` were renamed.
+/// Whether tasks of the service would move, or get other data, if the node called `name` were
+/// renamed.
 fn relies_on(service: &Service, name: &str) -> bool {
     let task = &service.spec.task;
     let name = name.to_ascii_lowercase();

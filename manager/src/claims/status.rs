@@ -12,7 +12,8 @@ use std::time::Duration;
 /// How far a node's clock may be ahead before its times are cut.
 const CLOCK_LEAD_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// Ports in a status beyond those that the task declares: one port may be bound at several addresses.
+/// Ports in a status beyond those that the task declares: one port may be bound at several
+/// addresses.
 const EXTRA_PORTS_MAX: usize = 64;
 
 const NESTED_PATH_BYTES_MAX: usize = 256;
@@ -67,7 +68,8 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
     })
 }
 
-/// `None` if the name is not that of an anonymous volume, or the path is in no named volume of the task.
+/// `None` if the name is not that of an anonymous volume, or the path is in no named volume of the
+/// task.
 fn nested_volume(NestedVolume { target, name }: NestedVolume, task: &Task) -> Option<NestedVolume> {
     let target = printable_bytes(&target, NESTED_PATH_BYTES_MAX);
     let is_anonymous =

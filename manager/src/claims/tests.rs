@@ -1,4 +1,5 @@
-//! The rules for messages that no session carries, and the write budget. `dispatcher::tests::claims` has the sessions.
+//! The rules for messages that no session carries, and the write budget.
+//! `dispatcher::tests::claims` has the sessions.
 
 use super::budget::{WRITE_BURST_BYTES, WRITE_BYTES_PER_S};
 use super::{Budgets, Lane, Reporter};

@@ -1,4 +1,5 @@
-//! What is believed of a node's reports about volumes: only its own part, and only for the present epoch.
+//! What is believed of a node's reports about volumes: only its own part, and only for the present
+//! epoch.
 //!
 //! Figures that differ little from the stored ones are taken as equal, so that they cause no write.
 
@@ -25,7 +26,8 @@ const BYTES_MAX: u64 = u64::MAX >> 1;
 /// A size is stored again when it has changed by this much, and by a sixteenth.
 const SIZE_STEP_BYTES: u64 = 64 << 10;
 
-/// The time that a report is taken to have been on its way. It makes a copy count as older, never as younger.
+/// The time that a report is taken to have been on its way. It makes a copy count as older, never
+/// as younger.
 const REPORT_DELAY: Duration = Duration::from_millis(250);
 
 /// The most by which two reports of one copy are taken to differ.
@@ -70,7 +72,8 @@ pub(crate) fn volume_reports(
     reports.into_iter().filter_map(check).collect()
 }
 
-/// Checks what a node says about its disk. The names are shown in commands that people paste into a shell.
+/// Checks what a node says about its disk. The names are shown in commands that people paste into a
+/// shell.
 pub(crate) fn found_data(reported: Vec<FoundData>) -> Vec<FoundData> {
     let is_plausible = |FoundData { name, stamp, is_aside: _ }: &FoundData| {
         let is_plain = name.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -230,7 +233,8 @@ fn check_verdict(CheckVerdict { share, damage }: CheckVerdict) -> CheckVerdict {
     CheckVerdict { share: share.bounded(), damage: damage.as_deref().map(text) }
 }
 
-/// The moment of a copy of this age, by the leader's clock. `None`: it holds data that has been replaced since.
+/// The moment of a copy of this age, by the leader's clock. `None`: it holds data that has been
+/// replaced since.
 fn copy_time(
     volume: &Volume,
     stored: &StandbyCopy,
@@ -243,8 +247,8 @@ fn copy_time(
     }
     let as_of = ago(age.saturating_add(REPORT_DELAY));
     let step = COPY_JITTER.min(volume.policy.copies.as_ref()?.every / 2);
-    // After a restart a node knows only its last transfer, not that the volume has been idle since. A stored time in the
-    // future is from a clock that was wrong.
+    // After a restart a node knows only its last transfer, not that the volume has been idle since.
+    // A stored time in the future is from a clock that was wrong.
     let stays = |it: &Timestamp| as_of.since(*it) < step && *it <= now;
     Some(stored.as_of.filter(stays).unwrap_or(as_of))
 }

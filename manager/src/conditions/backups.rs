@@ -17,7 +17,8 @@ use std::time::Duration;
 /// A backup may begin this long after its time.
 const BACKUP_DELAY_MAX: Duration = Duration::from_secs(600);
 
-/// For this long a new database may be too busy with its start for the command before its first backup.
+/// For this long a new database may be too busy with its start for the command before its first
+/// backup.
 const FIRST_BACKUP_GRACE: Duration = Duration::from_secs(300);
 
 /// What is backed up, for the texts of its conditions.
@@ -78,8 +79,8 @@ pub(super) fn of_volume(
     ]
 }
 
-/// The notice about a volume that a service writes and nothing backs up. Of several with one name only the first has it,
-/// as a global service has one on every node.
+/// The notice about a volume that a service writes and nothing backs up. Of several with one name
+/// only the first has it, as a global service has one on every node.
 pub(super) fn not_backed_up(
     inputs: &Inputs<'_>,
     about: &About,
@@ -213,8 +214,8 @@ impl Protected<'_> {
                 .with_check(Kind::ClusterRehearsalFailed, &sentence!("{what} has failed", what));
             return lasts.then(|| failed.quoting(&failure.reason));
         }
-        // The wait counts from when the leader finds the symptom, and not from the last success. So a cluster that was
-        // off, or was just upgraded, has time to catch up.
+        // The wait counts from when the leader finds the symptom, and not from the last success. So
+        // a cluster that was off, or was just upgraded, has time to catch up.
         let overdue =
             self.with_check(Kind::ClusterRehearsalFailed, &sentence!("{what} is overdue", what));
         (due? <= now).then(|| overdue.after(HOUR))
@@ -282,7 +283,8 @@ impl Protected<'_> {
         Some(self.about.warning(Kind::BackupSplit, &reason, self.command).quoting(why).after(GRACE))
     }
 
-    /// Without snapshots the pause grows with the data, and the backups fail once it reaches its limit.
+    /// Without snapshots the pause grows with the data, and the backups fail once it reaches its
+    /// limit.
     fn long_pause(
         &self,
         volume: &Volume,

@@ -1,8 +1,9 @@
 //! What can safely be done about a condition.
 //!
-//! A cure is never stored and never carried out by the cluster. It is derived when a status is answered, so that a client
-//! can offer it as a button. It loses no data, and the leader would accept its request in the state that it was derived
-//! from. A condition has none while its cure is already under way, or if a person has to look first.
+//! A cure is never stored and never carried out by the cluster. It is derived when a status is
+//! answered, so that a client can offer it as a button. It loses no data, and the leader would
+//! accept its request in the state that it was derived from. A condition has none while its cure is
+//! already under way, or if a person has to look first.
 
 use shoal_model::certificate::{Certificate, CertificateSource};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Subject};
@@ -12,7 +13,8 @@ use shoal_rules::volumes::changes::{backup_obstacle, has_orphaned_command};
 use shoal_rules::volumes::rehearsal;
 use shoal_store::State;
 
-/// A request that helps against a condition. Unless it says otherwise, it is about the condition's subject.
+/// A request that helps against a condition. Unless it says otherwise, it is about the condition's
+/// subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cure {
     BackUp,
@@ -75,8 +77,8 @@ fn of_service(state: &State, service: &Service, kind: Kind) -> Option<Cure> {
     }
 }
 
-/// A service with data never goes back by one click, because the old version may not understand what the new one wrote.
-/// An update that a user has paused is as that user wants it.
+/// A service with data never goes back by one click, because the old version may not understand
+/// what the new one wrote. An update that a user has paused is as that user wants it.
 fn can_go_back(service: &Service) -> bool {
     let Some(status) = &service.update_status else { return false };
     let Some(last_good) = service.history.last_completed() else { return false };
@@ -85,7 +87,8 @@ fn can_go_back(service: &Service) -> bool {
     is_unfinished && !status.state.is_rollback() && !status.held && !has_data
 }
 
-/// The services of a running deployment go back together. After a migration that holds only for a canary.
+/// The services of a running deployment go back together. After a migration that holds only for a
+/// canary.
 fn abort(state: &State, service: &Service) -> Cure {
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
     let goes_with_stack = stack.is_some_and(|stack| {
@@ -100,7 +103,8 @@ fn abort(state: &State, service: &Service) -> Cure {
     if goes_with_stack { Cure::AbortDeployment } else { Cure::AbortUpdate }
 }
 
-/// A backup that is too small has no cure: another one would only push a good one nearer to its removal.
+/// A backup that is too small has no cure: another one would only push a good one nearer to its
+/// removal.
 fn of_volume(state: &State, volume: &Volume, kind: Kind) -> Option<Cure> {
     let status = &volume.status;
     let is_reachable = status.operation.is_none() && backup_obstacle(state, volume).is_none();
@@ -133,7 +137,8 @@ fn can_share_an_instant(state: &State, volume: &Volume) -> bool {
         && others.all(|other| other.policy.backup.is_some())
 }
 
-/// Only a certificate that the cluster orders itself can be renewed, and that helps only while an order waits after a failure.
+/// Only a certificate that the cluster orders itself can be renewed, and that helps only while an
+/// order waits after a failure.
 fn of_certificate(certificate: &Certificate) -> Option<Cure> {
     let is_ordered =
         matches!(certificate.source, CertificateSource::Acme(_) | CertificateSource::Local);

@@ -76,8 +76,8 @@ fn split_copies(
         .then(|| about.warning(Kind::CopiesSplit, &reason, command).after(MINUTE))
 }
 
-/// A volume is expected to be unable to fail over during an operation and before its first copy is whole, so that is
-/// not reported.
+/// A volume is expected to be unable to fail over during an operation and before its first copy is
+/// whole, so that is not reported.
 fn not_armed(
     inputs: &Inputs<'_>,
     about: &About,

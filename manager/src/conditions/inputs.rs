@@ -90,7 +90,8 @@ impl Inputs<'_> {
 }
 
 impl About {
-    /// Makes findings that name the outage of another service as their likely cause, and lead there.
+    /// Makes findings that name the outage of another service as their likely cause, and lead
+    /// there.
     pub(super) fn suspecting(&self, service: &Service, cause: Option<Cause>) -> Self {
         let suspect = is_plain(&service.spec.name).then(|| service.to_sentence());
         Self { suspect, cause, ..self.clone() }

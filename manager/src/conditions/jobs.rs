@@ -79,7 +79,8 @@ fn failed_run(
     })
 }
 
-/// Reported only if no task of the job makes progress. Tasks that wait while others run are just waiting for room.
+/// Reported only if no task of the job makes progress. Tasks that wait while others run are just
+/// waiting for room.
 fn blocked(inputs: &Inputs<'_>, about: &About, places: &[ReplicaTasks<'_>]) -> Option<Finding> {
     let live =
         |place: &&ReplicaTasks<'_>| place.wanted().any(|task| !task.status.state.is_terminal());

@@ -17,8 +17,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The time without a leader before the other managers are asked, and between two such probes.
 const PROBE_PERIOD: Duration = Duration::from_secs(3);
-/// How long a missing leader is tolerated while a majority answers. An election may be slow, or this manager may be
-/// taking a snapshot in.
+/// How long a missing leader is tolerated while a majority answers. An election may be slow, or
+/// this manager may be taking a snapshot in.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
 
 /// The node that leads, if this manager has had a recent message from it.

@@ -1,6 +1,7 @@
 //! What each kind of condition means for visitors and for data.
 //!
-//! The text depends only on the kind, the severity and the kind of subject, so it is never stored, and names no object.
+//! The text depends only on the kind, the severity and the kind of subject, so it is never stored,
+//! and names no object.
 
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
 

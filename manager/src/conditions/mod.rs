@@ -1,13 +1,15 @@
 //! What is wrong: one pure function of the store, of the leader's memory and of the time.
 //!
-//! docs/reference/conditions.md has the rules. `loops::conditions` keeps the store in line with them, and `lost_quorum`
-//! adds the one condition that no leader can write. Nothing is ever decided by a condition.
+//! docs/reference/conditions.md has the rules. `loops::conditions` keeps the store in line with
+//! them, and `lost_quorum` adds the one condition that no leader can write. Nothing is ever decided
+//! by a condition.
 //!
-//! A reason says what has happened, `meaning` what that means for visitors and data, and the command is the next step.
-//! `recovery` says what is well again once a condition has ended.
+//! A reason says what has happened, `meaning` what that means for visitors and data, and the
+//! command is the next step. `recovery` says what is well again once a condition has ended.
 //!
-//! A reason holds no age and no counter that keeps growing, because each new text is a write. Everybody gets it, so what a
-//! task, a node or another program has said never goes into it, but into `Finding::quoting`.
+//! A reason holds no age and no counter that keeps growing, because each new text is a write.
+//! Everybody gets it, so what a task, a node or another program has said never goes into it, but
+//! into `Finding::quoting`.
 //!
 //! The texts about a service or a volume are `Sentence`s, so that names can be hidden from a
 //! reader. What other code needs to know goes into `Finding::involving` and `Finding::caused_by`.

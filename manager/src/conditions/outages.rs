@@ -13,9 +13,11 @@ use shoal_rules::task::serves;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A restart of a program, or a long request that keeps its only worker busy, is usually over within this time.
+/// A restart of a program, or a long request that keeps its only worker busy, is usually over
+/// within this time.
 const OUTAGE_GRACE: Duration = Duration::from_secs(15);
-/// A program may run for this long before it listens, beyond its start period. [`OUTAGE_GRACE`] follows.
+/// A program may run for this long before it listens, beyond its start period. [`OUTAGE_GRACE`]
+/// follows.
 const START_MAX: Duration = Duration::from_secs(45);
 
 /// `reported` is the cause of another critical condition that says already why no task serves.
@@ -28,7 +30,8 @@ pub(super) fn unanswered(
     let state = inputs.state;
     let routes = state.routes_of(service.id).map(|route| route.spec);
     let mut routes = Vec::from_iter(routes.filter(|route| route.task_port().is_some()));
-    // Once the condition has begun, only an answer ends it: neither a new task does, nor another condition.
+    // Once the condition has begun, only an answer ends it: neither a new task does, nor another
+    // condition.
     let has_begun = state.condition(Kind::RouteUnanswered, Subject::Service(service.id)).is_some();
     if routes.is_empty()
         || service.spec.is_scaled_to_zero()

@@ -1,4 +1,5 @@
-//! The rule for the ports of ingress nodes. All nodes make one condition, since one mistake usually closes them all.
+//! The rule for the ports of ingress nodes. All nodes make one condition, since one mistake usually
+//! closes them all.
 
 use super::cluster::is_restarting;
 use super::inputs::{Finding, Inputs, listed};
@@ -48,7 +49,8 @@ pub(super) fn closed(inputs: &Inputs<'_>) -> Option<Finding> {
         return Some(finding(Severity::Critical, &reason, "shoal node ls").caused_by(cause));
     }
     let standing = |node: &Node| inputs.memory.ingress.get(&node.id);
-    // Port 80 also redirects to HTTPS and answers the challenges of certificates. Port 443 has no other use.
+    // Port 80 also redirects to HTTPS and answers the challenges of certificates. Port 443 has no
+    // other use.
     let barrier = |node: &Node, port: usize| {
         standing(node)?.closed[port].filter(|_| port == 0 || is_needed[port])
     };

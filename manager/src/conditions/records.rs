@@ -1,4 +1,5 @@
-//! The rules for the DNS records of the routes' names. Each has one condition for all names, as they share their cause.
+//! The rules for the DNS records of the routes' names. Each has one condition for all names, as
+//! they share their cause.
 
 use super::inputs::{Finding, GRACE, Inputs, MINUTE, listed};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
@@ -90,7 +91,8 @@ fn stranded(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
     Some(finding.graded(Severity::Critical, addresses.is_empty()).after(GRACE))
 }
 
-/// Such an address stays in the records. The operator has confirmed it, and visitors may reach what the cluster can't.
+/// Such an address stays in the records. The operator has confirmed it, and visitors may reach what
+/// the cluster can't.
 fn silent(inputs: &Inputs<'_>) -> Option<Finding> {
     let silent = silent_addresses(&inputs.memory.ingress);
     silent.first()?;

@@ -1,7 +1,8 @@
 //! What is well again when a condition has ended, for the alert about its end.
 //!
-//! A condition also ends when its subject is removed, when its setting is switched off, or when it has become too old. So
-//! a text claims a success only if the state shows one, and otherwise only says that the problem is no longer reported.
+//! A condition also ends when its subject is removed, when its setting is switched off, or when it
+//! has become too old. So a text claims a success only if the state shows one, and otherwise only
+//! says that the problem is no longer reported.
 
 use super::replicas::{Replicas, replicas};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
@@ -9,8 +10,9 @@ use shoal_model::schedule::RunState;
 use shoal_model::{Service, TaskState, Timestamp};
 use shoal_store::State;
 
-/// The condition as the alert about its end has it: the reason says what is well again, and there is neither a quote nor a
-/// command. The fields by which receivers match it with its beginning stay.
+/// The condition as the alert about its end has it: the reason says what is well again, and there
+/// is neither a quote nor a command. The fields by which receivers match it with its beginning
+/// stay.
 pub(crate) fn ended(state: &State, condition: &Condition) -> Condition {
     let Condition { kind, subject, severity, since, .. } = *condition;
     let reason = reason(state, condition);
@@ -113,7 +115,8 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::DnsNameTaken | Kind::DnsRecordsFailing => {
             now("has no such trouble with DNS any more")
         }
-        // These end with time or with a changed setting as often as with a success, or reach no alert.
+        // These end with time or with a changed setting as often as with a success, or reach no
+        // alert.
         Kind::UpdateRolledBack
         | Kind::JobMissed
         | Kind::SecondWriter

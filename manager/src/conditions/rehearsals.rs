@@ -7,7 +7,8 @@ use shoal_model::sentence;
 use shoal_model::sentence::Sentence;
 use std::time::Duration;
 
-/// A proof is overdue after a quarter of its period, or twice the time that the last one took, and at least this long.
+/// A proof is overdue after a quarter of its period, or twice the time that the last one took, and
+/// at least this long.
 const DELAY_MIN: Duration = Duration::from_secs(600);
 
 pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Option<Finding> {

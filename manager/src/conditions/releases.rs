@@ -1,4 +1,5 @@
-//! Names the latest release in the conditions of a stack's services, because it is the first suspect.
+//! Names the latest release in the conditions of a stack's services, because it is the first
+//! suspect.
 
 use shoal_model::condition::{Condition, Subject};
 use shoal_model::stack::{Stack, StackVersion};
@@ -17,7 +18,8 @@ pub(super) fn add_to(condition: &mut Condition, state: &State) {
     }
 }
 
-/// Whether a service of the stack waits for a dead node with its data. That explains more than any release.
+/// Whether a service of the stack waits for a dead node with its data. That explains more than any
+/// release.
 fn has_lost_a_node(state: &State, stack: &Stack) -> bool {
     let dead = state.nodes().filter(|node| node.is_down());
     dead.flat_map(|node| state.volumes_by_node(node.id)).any(|volume| {

@@ -13,7 +13,8 @@ use shoal_store::{State, holds_node};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A task that makes no progress for this long, beyond what its spec grants, no longer starts or stops normally.
+/// A task that makes no progress for this long, beyond what its spec grants, no longer starts or
+/// stops normally.
 const STEP_MAX: Duration = Duration::from_secs(600);
 
 /// The replicas of a service, without a canary.
@@ -33,8 +34,8 @@ pub(super) struct ReplicaTasks<'a> {
 
 /// Counts the replicas of a service. `None` for a job, and for a service that is being removed.
 ///
-/// A replica counts as ready only while its node is in contact. The rules of conditions are more patient, and wait until
-/// that node is declared down.
+/// A replica counts as ready only while its node is in contact. The rules of conditions are more
+/// patient, and wait until that node is declared down.
 pub fn replicas(state: &State, service: &Service) -> Option<Replicas> {
     let is_counted = service.spec.job.is_none() && !service.pending_delete;
     is_counted.then(|| {
@@ -108,7 +109,8 @@ impl<'a> ReplicaTasks<'a> {
         })
     }
 
-    /// After a restore of the cluster, the state of a node is that of the backup until the node has reported.
+    /// After a restore of the cluster, the state of a node is that of the backup until the node has
+    /// reported.
     fn is_known_to_serve(&self) -> bool {
         let mut nodes = self.serving().filter_map(|task| self.state.ready_node(task.node_id?));
         nodes.any(|node| !node.data.owes_report)
@@ -172,7 +174,8 @@ impl<'a> ReplicaTasks<'a> {
         self.state.node(id)?.is_down().then_some(Cause::NodeDown(id))
     }
 
-    /// Docker's client drains a node without a place for a warning, so this is where its user learns what has happened.
+    /// Docker's client drains a node without a place for a warning, so this is where its user
+    /// learns what has happened.
     fn drained_holder(&self, task: &Task) -> Option<(NodeId, Sentence)> {
         let slot = SlotKey { service_id: task.service_id, slot: task.slot };
         let drained = self.state.nodes().filter(|node| {
@@ -224,7 +227,8 @@ impl<'a> ReplicaTasks<'a> {
             && now.since(task.advanced_at.unwrap_or(task.meta.created_at)) < limit
     }
 
-    /// A program that does its work, exits, and is started again after a long `--restart-delay` is a common timer.
+    /// A program that does its work, exits, and is started again after a long `--restart-delay` is
+    /// a common timer.
     fn is_resting(&self, task: &Task) -> bool {
         let delay = Duration::from_nanos(task.spec.restart.delay_ns.unwrap_or(0));
         let went_well = match task.status.exits.last() {

@@ -1,4 +1,5 @@
-//! The rule for a service that fails a large share of its requests. `shoal_rules::judge` says when that is so.
+//! The rule for a service that fails a large share of its requests. `shoal_rules::judge` says when
+//! that is so.
 
 use super::inputs::{About, Finding, Inputs};
 use shoal_model::Service;

@@ -8,7 +8,8 @@ use shoal_model::sentence::Sentence;
 use shoal_model::traefik::LabelRouteState;
 use std::collections::BTreeSet;
 
-/// A router that Traefik did not serve either is probably meant, unless an upgrade has just closed it.
+/// A router that Traefik did not serve either is probably meant, unless an upgrade has just closed
+/// it.
 pub(super) fn closed(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let settings = inputs.state.traefik_settings()?;
     let closed = inputs.state.closed_label_routes(service.id);

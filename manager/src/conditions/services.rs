@@ -95,7 +95,8 @@ fn explain(about: &About) -> Sentence {
     sentence!("shoal svc explain {argument}", argument = about.argument())
 }
 
-/// `--tail` counts for each task, so tasks that ended before this crash loop are left out by their time.
+/// `--tail` counts for each task, so tasks that ended before this crash loop are left out by their
+/// time.
 fn logs(about: &About) -> Sentence {
     sentence!("shoal svc logs --since 1h --tail 20 {argument}", argument = about.argument())
 }
@@ -108,8 +109,8 @@ fn missing_replicas(
     crashes: &Crashes<'_>,
 ) -> Option<Finding> {
     let Replicas { ready, desired } = count(service, places);
-    // A replica that is starting again does not count as recovered. Once the condition has begun, only a replica that
-    // serves ends it.
+    // A replica that is starting again does not count as recovered. Once the condition has begun,
+    // only a replica that serves ends it.
     let has_begun =
         inputs.state.condition(Kind::ReplicasMissing, Subject::Service(service.id)).is_some();
     let is_excused = |place: &&ReplicaTasks<'_>| {
@@ -197,7 +198,8 @@ fn stuck_update(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option
     Some(stuck("is stuck", why).after(GRACE))
 }
 
-/// `docker stack deploy` prints no warning about a service that it creates. Sharing is often meant, so this is a notice.
+/// `docker stack deploy` prints no warning about a service that it creates. Sharing is often meant,
+/// so this is a notice.
 fn second_writer(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     if inputs.now.since(service.meta.created_at) >= DAY {
         return None;
@@ -226,7 +228,8 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
     let status = service.update_status.as_ref().filter(|status| status.state.is_rollback())?;
     let failed = service.history.earlier.last().filter(|it| it.rollout == Rollout::Failed)?;
     (inputs.now.since(status.started_at) < DAY).then(|| {
-        // A stack counts its versions by itself, and the condition names that one. A second number would only confuse.
+        // A stack counts its versions by itself, and the condition names that one. A second number
+        // would only confuse.
         let reason = if service.spec.labels.contains_key(STACK_LABEL) {
             let what = if was_canary(inputs, service, failed) { "canary" } else { "update" };
             sentence!("the {what} of service `{about}` was rolled back", what, about)
@@ -276,8 +279,9 @@ fn was_canary(inputs: &Inputs<'_>, service: &Service, failed: &SpecVersion) -> b
     })
 }
 
-/// The command that shows why a version has failed. That is the log of one of its tasks, which the lines of the tasks that
-/// serve would bury. A task that never had a container has no log, but an error.
+/// The command that shows why a version has failed. That is the log of one of its tasks, which the
+/// lines of the tasks that serve would bury. A task that never had a container has no log, but an
+/// error.
 fn failure_command(
     inputs: &Inputs<'_>,
     about: &About,
@@ -304,8 +308,9 @@ fn failure_command(
     }
 }
 
-/// A service that keeps the version from which the rest of its stack has gone back. Nobody may have watched that
-/// deployment, so it is named here too. The next deployment, or change of the service, forgets it.
+/// A service that keeps the version from which the rest of its stack has gone back. Nobody may have
+/// watched that deployment, so it is named here too. The next deployment, or change of the service,
+/// forgets it.
 fn left_behind(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let stack = inputs.state.stack_by_name(service.spec.labels.get(STACK_LABEL)?)?;
     let reversal = stack.deployment.reversal.as_ref()?;

@@ -45,7 +45,8 @@ impl Handler for ExplainService {
     }
 }
 
-/// What the requests say about the release. `score` has the numbers so far, while the proxies are surveyed.
+/// What the requests say about the release. `score` has the numbers so far, while the proxies are
+/// surveyed.
 fn explain_requests(
     state: &State,
     service: &Service,
@@ -134,8 +135,8 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     Explanation { summary, tasks }
 }
 
-/// What a failover would lose, for each of the task's volumes whose holder is silent. A stored refusal can't say that,
-/// as it changes with time.
+/// What a failover would lose, for each of the task's volumes whose holder is silent. A stored
+/// refusal can't say that, as it changes with time.
 fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
     let bound = state
         .volumes_bound_to(slot_of(task))
@@ -165,8 +166,8 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
     notes.collect()
 }
 
-/// The advice for the first of the explained tasks that has the service's newest spec. An update's own advice begins with
-/// it, so that clients can show it only once.
+/// The advice for the first of the explained tasks that has the service's newest spec. An update's
+/// own advice begins with it, so that clients can show it only once.
 fn fix_of_new_task<'a>(
     state: &State,
     service: &Service,
@@ -265,7 +266,8 @@ fn explain_update(
     })
 }
 
-/// The services of a deployment that has failed go back together, as the deployment's own report advises.
+/// The services of a deployment that has failed go back together, as the deployment's own report
+/// advises.
 fn undo_command(state: &State, service: &Service) -> String {
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
     match stack.filter(|stack| stack.current.state == DeploymentState::Failed) {
@@ -529,11 +531,12 @@ fn is_between_containers(task: &Task) -> bool {
 fn explain_waiting(state: &State, task: &Task, explanation: &mut TaskExplanation) {
     let fitting = explanation.nodes.iter().any(|node| node.refusals.is_empty());
     let mut refusals: Vec<_> = task.status.refusals.iter().collect();
-    // The reason that excludes the most nodes comes first. Ties go to the one checked last, which is more specific to
-    // the service than node readiness.
+    // The reason that excludes the most nodes comes first. Ties go to the one checked last, which
+    // is more specific to the service than node readiness.
     refusals.reverse();
     refusals.sort_by_key(|refusal| std::cmp::Reverse(refusal.nodes));
-    // The way out of a wait for data is never to add a node, so the volume's remedy comes before all others.
+    // The way out of a wait for data is never to add a node, so the volume's remedy comes before
+    // all others.
     refusals.sort_by_key(|refusal| refusal.filter != RefusalKind::Volume);
     // These hold on every node, so the filters don't show them.
     let everywhere = task.status.refusals.iter().find(|refusal| {

@@ -28,8 +28,8 @@ impl Handler for NetworkCheck {
 }
 
 impl Handler for RotateNetworkKeys {
-    /// Nodes create their own keys and report them. The request is resent if the daemon was exiting, or had just
-    /// started and had no feed yet.
+    /// Nodes create their own keys and report them. The request is resent if the daemon was
+    /// exiting, or had just started and had no feed yet.
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { node_id } = self;
         let Call { context, state, .. } = call;
@@ -70,7 +70,8 @@ fn keys_of(state: &State, node_id: NodeId) -> Option<&WireGuardDescription> {
     node.description.as_ref()?.wireguard.as_ref()
 }
 
-/// The nodes that are asked for new keys: the one that is named, or all that are ready and have an overlay.
+/// The nodes that are asked for new keys: the one that is named, or all that are ready and have an
+/// overlay.
 fn nodes_to_ask(state: &State, node_id: Option<NodeId>) -> BTreeSet<NodeId> {
     let able = |node: &&Arc<Node>| {
         let described = node.description.as_ref();

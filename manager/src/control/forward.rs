@@ -68,8 +68,8 @@ impl ControlApi {
         self.send(caller, None, request).await
     }
 
-    /// Answers a request that `actor` has made to this node's API. The Raft entries of a change name that user and this
-    /// node.
+    /// Answers a request that `actor` has made to this node's API. The Raft entries of a change
+    /// name that user and this node.
     ///
     /// # Errors
     /// As [`Self::answer`].
@@ -118,7 +118,8 @@ impl ControlApi {
             };
             match failure.effect {
                 Effect::None if request.repeated && failure.error.code == ErrorCode::Conflict => {
-                    // The newer change that this attempt met may have been made on top of the earlier attempt.
+                    // The newer change that this attempt met may have been made on top of the
+                    // earlier attempt.
                     return Err(unknown(OVERTAKEN).error);
                 }
                 Effect::None => return Err(self.diagnosed(failure.error, request.repeated).await),
@@ -134,8 +135,8 @@ impl ControlApi {
         }
     }
 
-    /// Replaces the symptom of a lost quorum, such as a timeout, by its cause. `was_sent`: a leader may have got the
-    /// request.
+    /// Replaces the symptom of a lost quorum, such as a timeout, by its cause. `was_sent`: a leader
+    /// may have got the request.
     async fn diagnosed(&self, error: RpcError, was_sent: bool) -> RpcError {
         if !matches!(error.code, ErrorCode::Unavailable | ErrorCode::OutcomeUnknown) {
             return error;
@@ -152,8 +153,8 @@ impl ControlApi {
         RpcError::new(error.code, message)
     }
 
-    /// Answers a request that the manager `forwarder` has passed on. A non-leader replies that it does not lead, and
-    /// the sender keeps looking.
+    /// Answers a request that the manager `forwarder` has passed on. A non-leader replies that it
+    /// does not lead, and the sender keeps looking.
     ///
     /// # Errors
     /// As [`Self::answer`].
@@ -175,8 +176,8 @@ impl ControlApi {
         self.execute_on(&state, forwarder, forwarded).await
     }
 
-    /// Checks rights in the very state that the request is executed on. The request may have waited for a leader, and
-    /// its `forwarder` may not know of a demotion yet.
+    /// Checks rights in the very state that the request is executed on. The request may have waited
+    /// for a leader, and its `forwarder` may not know of a demotion yet.
     async fn execute_on(
         &self,
         state: &State,
@@ -188,7 +189,8 @@ impl ControlApi {
         check_senders(state, self.node_id, forwarder, (caller, needed))?;
         let access =
             state.access_of(credential, self.context.clock.now()).map_err(RpcError::from)?;
-        // The author's node is the one that the transport has authenticated. `caller` is only that node's claim.
+        // The author's node is the one that the transport has authenticated. `caller` is only that
+        // node's claim.
         let author = user.map(|user| Author {
             user: printable(&user, Author::USER_CHARS_MAX),
             node_id: forwarder,
@@ -228,7 +230,8 @@ impl ControlApi {
     ) -> Result<Answer, Failure> {
         let expect = Expect::exactly(leader);
         let opened = self.connector.open(leader.addr, expect, Method::ControlForward);
-        // A dead leader answers no dial, and the next one is elected long before the dial times out.
+        // A dead leader answers no dial, and the next one is elected long before the dial times
+        // out.
         let opened = tokio::select! {
             opened = opened => opened,
             _ = leadership.wait_for(|now| !is_led_by(now, leader)) => return Err(no_leader()),
@@ -258,8 +261,9 @@ impl ControlApi {
     }
 }
 
-/// Whether the request only asks for refusals and warnings, or for a list of stacks or previews. During an upgrade the
-/// leader may not know it, and the user's command must work as ever. So until the cluster has the request's level, this manager answers from its own copy of the store.
+/// Whether the request only asks for refusals and warnings, or for a list of stacks or previews.
+/// During an upgrade the leader may not know it, and the user's command must work as ever. So until
+/// the cluster has the request's level, this manager answers from its own copy of the store.
 const fn is_guard(request: &ControlRequest) -> bool {
     matches!(
         request,
@@ -379,7 +383,8 @@ async fn wait_for_change(leadership: &mut watch::Receiver<Leadership>, deadline:
     let end = deadline.min(Instant::now() + RETRY_PAUSE);
     match timeout_at(end, leadership.changed()).await {
         Ok(Ok(())) | Err(_) => {}
-        // The consensus is gone and will not change again: wait out the pause, the deadline ends it.
+        // The consensus is gone and will not change again: wait out the pause, the deadline ends
+        // it.
         Ok(Err(_)) => tokio::time::sleep_until(end).await,
     }
 }

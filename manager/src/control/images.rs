@@ -1,7 +1,7 @@
 //! Confirms where the images come from that a caller who is not an admin wants to run.
 //!
-//! [`shoal_rules::images`] says what must be confirmed. That happens once, when a spec is written, so a task never needs
-//! a registry that an admin's task would not need.
+//! [`shoal_rules::images`] says what must be confirmed. That happens once, when a spec is written,
+//! so a task never needs a registry that an admin's task would not need.
 
 use super::handler::Call;
 use futures_util::future::{BoxFuture, try_join_all};
@@ -15,8 +15,8 @@ use std::time::Duration;
 /// A manager that has forwarded the request waits somewhat longer.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Call it once the gate has let the request pass. An updated service then gets its stored credentials back, which must
-/// not help to confirm anything.
+/// Call it once the gate has let the request pass. An updated service then gets its stored
+/// credentials back, which must not help to confirm anything.
 pub(super) async fn admit(call: Call<'_>, request: &mut ControlRequest) -> Result<(), Failure> {
     if call.access.is_admin() {
         return Ok(());

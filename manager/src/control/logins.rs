@@ -8,12 +8,14 @@ use shoal_rules::identities::grants::keeps_roles;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A manager that has had no word from a leader or a majority for this long may have missed the removal of a login. An
-/// election takes less.
+/// A manager that has had no word from a leader or a majority for this long may have missed the
+/// removal of a login. An election takes less.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How long open streams outlast [`SILENCE_MAX`]. A manager that has just stopped leading has not heard of its successor yet.
+/// How long open streams outlast [`SILENCE_MAX`]. A manager that has just stopped leading has not
+/// heard of its successor yet.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
-/// How often the login of an open stream is checked. Expiry and silence change nothing in the store, so a watch would not do.
+/// How often the login of an open stream is checked. Expiry and silence change nothing in the
+/// store, so a watch would not do.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 impl ControlApi {
@@ -28,7 +30,8 @@ impl ControlApi {
         self.context.store.view().authenticate(digest, self.context.clock.now())
     }
 
-    /// Ends once `login` has expired, was removed or has lost a role, or this manager can't tell any more.
+    /// Ends once `login` has expired, was removed or has lost a role, or this manager can't tell
+    /// any more.
     pub fn login_ended(&self, login: Authenticated) -> BoxFuture<'static, ()> {
         let context = self.context.clone();
         Box::pin(async move {

@@ -73,8 +73,8 @@ impl Handler for RemoveNetwork {
             tracing::debug!(network_id = %id, "tasks in the network are still stopping");
         }
         let state = &*context.store.view();
-        // Leases that don't fit in one entry are removed first. They are unused, so this is safe whatever happens to
-        // the rest.
+        // Leases that don't fit in one entry are removed first. They are unused, so this is safe
+        // whatever happens to the rest.
         context.propose_chunks(surplus_leases(state, id)?).await?;
         context.propose_decided(state, |state| Ok((removal(state, id)?, ()))).await
     }

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the removal of a node waits in all: for the end of its demotion, and for its tasks to stop. A manager that
-/// has forwarded the request must still be waiting then.
+/// How long the removal of a node waits in all: for the end of its demotion, and for its tasks to
+/// stop. A manager that has forwarded the request must still be waiting then.
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The part of that time that the demotion may take.
 const DEMOTION_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -87,7 +87,8 @@ impl Handler for RemoveNode {
         }
         let state = context.store.view();
         let mut actions = orphan_tasks(&state, id, context.clock.now(), "the node was removed");
-        // The last entry holds the removal: tasks that were bound meanwhile refuse it, and the user asks again.
+        // The last entry holds the removal: tasks that were bound meanwhile refuse it, and the user
+        // asks again.
         let key = ObjectKey::Node(id);
         let removal = StoreAction::Remove { key, version: None };
         let surplus = actions.len().saturating_sub(ACTIONS_PER_COMMAND_MAX - 2);
@@ -100,7 +101,8 @@ impl Handler for RemoveNode {
 }
 
 impl ControlApi {
-    /// The node `id` leaves for good: its tasks are replaced, and its object waits to be removed by the user.
+    /// The node `id` leaves for good: its tasks are replaced, and its object waits to be removed by
+    /// the user.
     ///
     /// # Errors
     /// It is unknown, or the change could not be written.
@@ -130,12 +132,14 @@ impl ControlApi {
 }
 
 impl Context {
-    /// A view in which the node is not on its way from manager to worker. A demotion is acknowledged before the node has
-    /// left Raft, so the user's next command may come earlier than that.
+    /// A view in which the node is not on its way from manager to worker. A demotion is
+    /// acknowledged before the node has left Raft, so the user's next command may come earlier than
+    /// that.
     async fn after_demotion(&self, id: NodeId) -> Result<Arc<State>, Failure> {
         let end = Instant::now() + DEMOTION_WAIT_MAX;
         loop {
-            // If the demoted node is this leader, it hands over. The view then fails, and its successor gets the request.
+            // If the demoted node is this leader, it hands over. The view then fails, and its
+            // successor gets the request.
             let state = self.fresh_view().await?;
             let members = self.consensus.members();
             let is_in_raft = members.iter().any(|member| member.node_id == id);
@@ -158,8 +162,8 @@ impl Context {
         }
     }
 
-    /// Moves the tasks off a live node before it is removed, because nothing would stop them afterwards. Tasks that
-    /// have not ended at `end` are left to the user who forces the removal.
+    /// Moves the tasks off a live node before it is removed, because nothing would stop them
+    /// afterwards. Tasks that have not ended at `end` are left to the user who forces the removal.
     async fn empty(&self, id: NodeId, end: Instant) -> Result<(), Failure> {
         self.drain(id).await?;
         let holds = || {
@@ -186,7 +190,8 @@ impl Context {
         self.propose(vec![change]).await.map(drop)
     }
 
-    /// A manager says so only when it is forced to leave. It stays a member of Raft until the user demotes it.
+    /// A manager says so only when it is forced to leave. It stays a member of Raft until the user
+    /// demotes it.
     async fn leave(&self, id: NodeId) -> Result<(), Failure> {
         let state = self.fresh_view().await?;
         let node = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
@@ -209,7 +214,8 @@ pub(super) fn view(state: &State, node: &Node, members: &[Member]) -> NodeView {
     NodeView {
         node: node.clone(),
         leader: member.is_some_and(|member| member.leader),
-        // Users count the reachable managers before they stop one, so one that has no vote yet is not among them.
+        // Users count the reachable managers before they stop one, so one that has no vote yet is
+        // not among them.
         reachable: member.is_some_and(|member| member.voter && member.reachable),
         cluster_level: state.feature_level(),
     }

@@ -105,8 +105,8 @@ fn stop<'a>(
     Ok(())
 }
 
-/// Moves the volumes of the node's replicas as `--move-volumes` does: one by one, each to the node that the leader
-/// would choose, and with its tasks before the next.
+/// Moves the volumes of the node's replicas as `--move-volumes` does: one by one, each to the node
+/// that the leader would choose, and with its tasks before the next.
 fn move_volumes(
     call: Call<'_>,
     copy: &mut Forecast,

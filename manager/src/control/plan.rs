@@ -1,4 +1,5 @@
-//! `--plan`: makes changes on a copy of the store, by the code that makes them in earnest, and reports the outcome.
+//! `--plan`: makes changes on a copy of the store, by the code that makes them in earnest, and
+//! reports the outcome.
 
 use super::handler::{Call, Handler};
 use crate::loops::forecast::Forecast;
@@ -70,9 +71,11 @@ pub(super) async fn with_forecast<T: Send + 'static>(
     .await
 }
 
-/// Runs a long computation on a thread of its own, because the threads of this runtime also answer heartbeats.
+/// Runs a long computation on a thread of its own, because the threads of this runtime also answer
+/// heartbeats.
 ///
-/// A runtime with a single thread runs it in place. The simulation has one, and a second thread would make its runs differ.
+/// A runtime with a single thread runs it in place. The simulation has one, and a second thread
+/// would make its runs differ.
 pub(super) async fn compute_aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
@@ -89,7 +92,8 @@ pub(super) fn time_limit(cancel: &CancellationToken) -> impl Fn() -> bool {
     move || Instant::now() < end && !cancel.is_cancelled()
 }
 
-/// Runs the loops on `forecast`, which has the changes to `before`, and reports on each service that was written.
+/// Runs the loops on `forecast`, which has the changes to `before`, and reports on each service
+/// that was written.
 pub(super) fn outcome(
     before: &State,
     mut forecast: Forecast,
@@ -136,7 +140,8 @@ pub(super) fn outcome(
     Ok(plans)
 }
 
-/// Keeps what happens to the tasks that run now. A task that was waiting before is not the fault of a drain or a move.
+/// Keeps what happens to the tasks that run now. A task that was waiting before is not the fault of
+/// a drain or a move.
 pub(super) fn moves_only(mut plans: Vec<ServicePlan>) -> Vec<ServicePlan> {
     for plan in &mut plans {
         plan.tasks.retain(|task| task.step != TaskStep::Wait || task.from.is_some());

@@ -1,4 +1,5 @@
-//! `svc rebalance`: asks the leader's loop to level services, and tells what their affinities and moves do.
+//! `svc rebalance`: asks the leader's loop to level services, and tells what their affinities and
+//! moves do.
 
 use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};

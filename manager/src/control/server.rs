@@ -61,7 +61,8 @@ impl ControlApi {
         reply(self.answer_forwarded(forwarder, request).await, stream).await
     }
 
-    /// Serves one watch: at least one event at once, and more until the caller or the manager is gone.
+    /// Serves one watch: at least one event at once, and more until the caller or the manager is
+    /// gone.
     ///
     /// # Errors
     /// The stream broke.

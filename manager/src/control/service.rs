@@ -23,7 +23,8 @@ impl Handler for ListServices {
     }
 }
 
-/// The view for lists and watches, which leaves out the history, and all runs but the newest that has begun.
+/// The view for lists and watches, which leaves out the history, and all runs but the newest that
+/// has begun.
 pub(super) fn listed(state: &State, service: &Service, now: Timestamp) -> ServiceView {
     let mut view = view(state, service, now);
     view.service.history = Default::default();
@@ -91,7 +92,8 @@ impl Handler for RemoveService {
         let first = tasks.len().min(ACTIONS_PER_COMMAND_MAX - 1);
         let rest = tasks.split_off(first);
         context.propose([mark].into_iter().chain(tasks).collect()).await?;
-        // From here on the user sees the service as gone; the orchestrator finishes any step that fails.
+        // From here on the user sees the service as gone; the orchestrator finishes any step that
+        // fails.
         if let Err(failure) = context.propose_chunks(rest).await {
             tracing::debug!(service_id = %id, err = %failure.error, "tasks are left to the orchestrator");
         }

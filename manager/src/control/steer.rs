@@ -1,4 +1,5 @@
-//! The user's hand on a service: pause, resume or abort its update, return to an earlier version, run a job now.
+//! The user's hand on a service: pause, resume or abort its update, return to an earlier version,
+//! run a job now.
 
 use super::handler::{Call, Handler};
 use shoal_model::control::request::SteerService;

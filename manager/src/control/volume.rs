@@ -21,7 +21,8 @@ impl Handler for ListVolumes {
     }
 }
 
-/// The holder's directory and the data that is set aside stay, as ordinary local volumes. Nodes remove their copies.
+/// The holder's directory and the data that is set aside stay, as ordinary local volumes. Nodes
+/// remove their copies.
 impl Handler for RemoveVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { id } = self;

@@ -1,4 +1,5 @@
-//! The requests that begin and cancel operations on a volume's data. The leader's loop takes all further steps.
+//! The requests that begin and cancel operations on a volume's data. The leader's loop takes all
+//! further steps.
 
 use super::handler::{Call, Handler};
 use crate::context::Context;

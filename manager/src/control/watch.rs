@@ -1,7 +1,8 @@
 //! Serves a watch from this manager's own store, whether it leads or not.
 //!
-//! A position is a Raft index, so it means the same on every manager. A watch queues only keys, and reads each object
-//! when it sends it. A slow client therefore costs a bounded amount of memory, and never makes the store wait.
+//! A position is a Raft index, so it means the same on every manager. A watch queues only keys, and
+//! reads each object when it sends it. A slow client therefore costs a bounded amount of memory,
+//! and never makes the store wait.
 
 use super::forward::{ControlApi, LEADER_WAIT_MAX};
 use super::{node, secret, service};
@@ -28,7 +29,8 @@ const HEARTBEAT_PERIOD: Duration = Duration::from_secs(10);
 const ROUND_SPACING: Duration = Duration::from_millis(20);
 
 impl ControlApi {
-    /// The events of a watch. An error is the last item: the manager is stopping, is behind, or has no leader.
+    /// The events of a watch. An error is the last item: the manager is stopping, is behind, or has
+    /// no leader.
     pub fn watch(&self, request: WatchRequest) -> BoxStream<'static, Result<WatchEvent, RpcError>> {
         self.watch_as(None, request)
     }
@@ -111,7 +113,8 @@ impl Watch {
             return Ok(WatchEvent::Reset);
         }
         loop {
-            // Sending a snapshot waits for nothing, and must not keep the thread from the node's heartbeats.
+            // Sending a snapshot waits for nothing, and must not keep the thread from the node's
+            // heartbeats.
             tokio::task::consume_budget().await;
             let Some(Subject { key, kind, stack, .. }) = self.pending.pop_first() else { break };
             if kind == WatchKind::Node || self.access.sees(stack.as_deref()) {
@@ -144,7 +147,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Queues what has changed after `position`, or everything if this manager no longer knows that.
+    /// Queues what has changed after `position`, or everything if this manager no longer knows
+    /// that.
     fn catch_up(&mut self, position: Option<Version>) {
         self.view = self.context.store.view();
         let removed = position.and_then(|position| self.context.store.removed_after(position));
@@ -190,7 +194,8 @@ impl Watch {
         Ok(())
     }
 
-    /// A manager that is cut off hears of no changes, and its silence must not look like a quiet cluster.
+    /// A manager that is cut off hears of no changes, and its silence must not look like a quiet
+    /// cluster.
     async fn require_leader(&mut self) -> Result<(), RpcError> {
         let mut leadership = self.leadership.clone();
         let is_led = |now: &Leadership| {
@@ -256,7 +261,8 @@ impl Watch {
             }
             Entity::Node(it) => {
                 let mut view = node::view(state, &it, &self.members);
-                // A follower can't tell whether another follower answers the leader, so it goes by the node's state.
+                // A follower can't tell whether another follower answers the leader, so it goes by
+                // the node's state.
                 view.reachable |= !self.leadership.borrow().is_leader() && !it.is_down();
                 WatchEvent::Node(Box::new(view))
             }

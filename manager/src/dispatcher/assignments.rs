@@ -18,15 +18,16 @@ const MESSAGE_BYTES_FULL: usize = 4 << 20;
 /// Approximate size of a task without its spec.
 const TASK_BYTES_ABOUT: usize = 2 << 10;
 
-/// Whether `node_id` must know `task`: it is bound to the node. This includes ended tasks while their record exists;
-/// the node keeps their containers and logs for that long.
+/// Whether `node_id` must know `task`: it is bound to the node. This includes ended tasks while
+/// their record exists; the node keeps their containers and logs for that long.
 pub fn belongs(task: &Task, node_id: NodeId) -> bool {
     task.node_id == Some(node_id) && task.status.state >= TaskState::Assigned
 }
 
 /// The node to notify of a change, if the change affects its assignments.
 ///
-/// A node is the source of its tasks' statuses, so a new status alone is not sent, unless it ended the task.
+/// A node is the source of its tasks' statuses, so a new status alone is not sent, unless it ended
+/// the task.
 pub fn node_concerned(change: &Change) -> Option<(NodeId, TaskId)> {
     let ObjectKey::Task(id) = change.key else {
         return None;
@@ -87,7 +88,8 @@ fn same_for_node(before: &Task, after: &Task) -> bool {
 /// Whether a task's stop request must be held back.
 pub type Holds<'a> = &'a dyn Fn(&Task) -> bool;
 
-/// The task as sent to its node: a held task is to keep running. Credentials precede it while it may need its image.
+/// The task as sent to its node: a held task is to keep running. Credentials precede it while it
+/// may need its image.
 fn changes_for(
     state: &State,
     task: &Task,

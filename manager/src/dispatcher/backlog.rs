@@ -1,7 +1,8 @@
 //! Turns a node's checked reports into store actions, as fast as its write budget allows.
 //!
-//! What the budget does not allow yet waits here for the node's next message, and a newer report replaces it. So a flood
-//! costs one report of each kind in memory, and an honest node loses nothing.
+//! What the budget does not allow yet waits here for the node's next message, and a newer report
+//! replaces it. So a flood costs one report of each kind in memory, and an honest node loses
+//! nothing.
 
 use super::liveness::HOLD_MAX;
 use crate::claims::{Lane, yield_to_rivals};
@@ -38,8 +39,9 @@ pub(super) struct Backlog {
     hold: Option<Duration>,
     /// The number of a batch of statuses, and the rest of its actions.
     statuses: Option<(u64, Vec<StoreAction>)>,
-    /// The statuses with nested volumes, while the feature level is too low to store those. They are written again when
-    /// it has risen, because the node repeats no status of a task that just goes on running.
+    /// The statuses with nested volumes, while the feature level is too low to store those. They
+    /// are written again when it has risen, because the node repeats no status of a task that just
+    /// goes on running.
     awaiting_level: BTreeMap<TaskId, TaskStatus>,
 }
 
@@ -67,7 +69,8 @@ impl Backlog {
         self.hold = Some(duration.min(HOLD_MAX));
     }
 
-    /// A node repeats in each batch all that is not acknowledged, so the batch replaces an earlier one.
+    /// A node repeats in each batch all that is not acknowledged, so the batch replaces an earlier
+    /// one.
     pub(super) fn statuses(&mut self, state: &State, batch: u64, all: Vec<(TaskId, TaskStatus)>) {
         self.awaiting_level.retain(|id, _| state.task(*id).is_some());
         for (id, status) in &all {
@@ -77,7 +80,8 @@ impl Backlog {
                 self.awaiting_level.remove(id);
             }
         }
-        // A running task may have written to its volumes, even if the node dies before it lists them.
+        // A running task may have written to its volumes, even if the node dies before it lists
+        // them.
         let running = all.iter().filter(|(_, status)| status.state == TaskState::Running);
         let used = running.filter_map(|(id, _)| state.task(*id)).flat_map(|task| &task.volumes);
         let materialized = materialized(state, self.node_id, used.map(|used| used.name.clone()));
@@ -89,7 +93,8 @@ impl Backlog {
         self.statuses = Some((batch, materialized.into_iter().chain(news).collect()));
     }
 
-    /// Forgets a batch of which a part was lost, so that it is not acknowledged. The node will repeat it.
+    /// Forgets a batch of which a part was lost, so that it is not acknowledged. The node will
+    /// repeat it.
     pub(super) fn drop_statuses(&mut self) {
         self.statuses = None;
     }
@@ -159,7 +164,8 @@ impl Backlog {
         self.describe_at = Some(now + RECHECK_PERIOD);
         let claim = (NodeDescription::clone(&self.description), self.addr.as_str());
         let description = yield_to_rivals(state, node, claim, context.clock.now());
-        // A fresh report is looked at once more, because an older one may still be on its way into the store.
+        // A fresh report is looked at once more, because an older one may still be on its way into
+        // the store.
         let is_whole = node.description.as_ref() == Some(&*self.description);
         let is_final = self.volumes.is_none() && is_whole && description == *self.description;
         let corrections = description.corrections.join("; ");
@@ -200,7 +206,8 @@ fn is_stored(state: &State, node: &Node, description: &NodeDescription) -> bool 
     stored.is_some_and(|stored| stored == description || at_level(stored) == at_level(description))
 }
 
-/// Records that the volumes of these `names` exist on the node, unless the store knows that already.
+/// Records that the volumes of these `names` exist on the node, unless the store knows that
+/// already.
 fn materialized(
     state: &State,
     node_id: NodeId,
@@ -215,10 +222,12 @@ fn materialized(
     (!names.is_empty()).then_some(StoreAction::SetVolumesMaterialized { node_id, names })
 }
 
-/// The user has removed a volume on its node: the next task of its slots may have a fresh one, anywhere.
+/// The user has removed a volume on its node: the next task of its slots may have a fresh one,
+/// anywhere.
 fn volume_removed(state: &State, node_id: NodeId, name: &str) -> Option<StoreAction> {
     let volume = state.volume_by_name(node_id, name)?;
-    // Copies would go with the record, and they may be all that is left. An operation removes directories by itself.
+    // Copies would go with the record, and they may be all that is left. An operation removes
+    // directories by itself.
     let is_busy = volume.status.operation.is_some() || volume.status.awaits_data;
     if is_busy || volume.whole_copies().next().is_some() || state.unsettled_node(volume).is_some() {
         return None;

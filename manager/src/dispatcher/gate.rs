@@ -1,13 +1,15 @@
-//! The drain gate: a task that others may send new connections to receives its stop request only once none of them
-//! does.
+//! The drain gate: a task that others may send new connections to receives its stop request only
+//! once none of them does.
 //!
-//! A task leaves rotation with the entry that marks it for stopping. Its own node is notified when every node with a
-//! live lease has applied that version of the networks, or when the leases of those that have not are over: a node that
-//! is cut off can't be waited for. A client that has just looked a name up still has to connect,
-//! so a task that is found by name alone waits a little longer. A task that still has requests of a proxy waits for their
-//! end, but not beyond its drain timeout.
+//! A task leaves rotation with the entry that marks it for stopping. Its own node is notified when
+//! every node with a live lease has applied that version of the networks, or when the leases of
+//! those that have not are over: a node that is cut off can't be waited for. A client that has just
+//! looked a name up still has to connect, so a task that is found by name alone waits a little
+//! longer. A task that still has requests of a proxy waits for their end, but not beyond its drain
+//! timeout.
 //!
-//! The set of held tasks is derived from the store, so a new leader holds the same tasks and restarts the wait.
+//! The set of held tasks is derived from the store, so a new leader holds the same tasks and
+//! restarts the wait.
 
 use super::leases::CONFIRMED_FOR;
 use super::live::{Live, resend_drained};
@@ -64,8 +66,8 @@ struct Held {
     rests_until: Option<Instant>,
 }
 
-/// Whether others may still send new connections to a task that is to go. One that is not ready counts too: it was
-/// taken out of rotation before, and not every node may have heard of that.
+/// Whether others may still send new connections to a task that is to go. One that is not ready
+/// counts too: it was taken out of rotation before, and not every node may have heard of that.
 fn drains(state: &State, task: &Task) -> bool {
     is_to_go(task) && !is_away(state, task)
 }
@@ -90,8 +92,8 @@ fn rest(state: &State, task: &Task) -> Duration {
     }
 }
 
-/// How long the task may finish its requests. That is less while no other task serves, because its successor may be
-/// waiting for its end.
+/// How long the task may finish its requests. That is less while no other task serves, because its
+/// successor may be waiting for its end.
 fn drain_timeout(state: &State, id: TaskId) -> Duration {
     let service = state.task(id).and_then(|task| state.service(task.service_id));
     service.map_or(Duration::ZERO, |service| {
@@ -115,14 +117,15 @@ impl Gate {
         Self { inner: Mutex::default(), wake: Notify::new(), alone_from: now + CONFIRMED_FOR }
     }
 
-    /// Whether the stop request for `task` must be held back. A held task is released later, whichever caller checks it
-    /// first.
+    /// Whether the stop request for `task` must be held back. A held task is released later,
+    /// whichever caller checks it first.
     pub(super) fn holds(&self, state: &State, task: &Task, now: Instant) -> bool {
         if !is_to_go(task) {
             return false;
         }
         if is_away(state, task) {
-            // The task may have been replaced, so it must not be told to run when its node comes back.
+            // The task may have been replaced, so it must not be told to run when its node comes
+            // back.
             self.inner.lock().released.insert(task.id);
             return false;
         }
@@ -184,7 +187,8 @@ impl Gate {
         self.inner.lock().held.is_empty()
     }
 
-    /// Releases the tasks that have waited long enough. `timeouts` has the drain timeout of each task with open requests.
+    /// Releases the tasks that have waited long enough. `timeouts` has the drain timeout of each
+    /// task with open requests.
     fn open(
         &self,
         confirmed: Version,
@@ -196,7 +200,8 @@ impl Gate {
         for (id, held) in &mut inner.held {
             let is_confirmed = held.version <= confirmed;
             if !is_confirmed && now < held.until {
-                // A node that returns during the rest has a lease again, and its names may still lead to the task.
+                // A node that returns during the rest has a lease again, and its names may still
+                // lead to the task.
                 held.rests_until = None;
             } else if held.rests_until.is_none() {
                 if !is_confirmed {
@@ -228,9 +233,10 @@ impl Gate {
     }
 }
 
-/// Waits until every node with a live lease routes by the stored statuses of the tasks of `node_id`. That node stops
-/// them by itself, because its machine shuts down. Returns false if that was not confirmed. Open requests get what is left
-/// of the same time, whatever their drain timeout is.
+/// Waits until every node with a live lease routes by the stored statuses of the tasks of
+/// `node_id`. That node stops them by itself, because its machine shuts down. Returns false if that
+/// was not confirmed. Open requests get what is left of the same time, whatever their drain timeout
+/// is.
 pub(super) fn drained(context: &Context, node_id: NodeId) -> BoxFuture<'static, bool> {
     let state = context.store.view();
     let feeds = context.netfeeds.clone();

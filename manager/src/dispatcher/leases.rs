@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A heartbeat is answered if it has arrived at most this long after a majority of the managers was last heard: less than
-/// [`shoal_model::fence::MARGIN`].
+/// A heartbeat is answered if it has arrived at most this long after a majority of the managers was
+/// last heard: less than [`shoal_model::fence::MARGIN`].
 pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(700);
 
 /// How often a session whose heartbeats wait looks whether the majority was heard again.
@@ -21,15 +21,17 @@ const CONFIRMATION_PERIOD: Duration = Duration::from_millis(25);
 /// Heartbeats of one session that may wait. A node gives up its session before it has sent more.
 const UNANSWERED_MAX: usize = 16;
 
-/// The heartbeats of one session that wait for their answer: the number and the arrival of each, the oldest first.
+/// The heartbeats of one session that wait for their answer: the number and the arrival of each,
+/// the oldest first.
 ///
-/// A leader that was cut off from the others does not know at once that there is a new one. If it went on answering
-/// heartbeats, the nodes on its side would keep `stop` tasks running that the new leader replaces. The new leader
-/// starts after the majority's last answer and waits for the fence timeout and its margin; leases that began until
-/// [`CONFIRMED_FOR`] after that answer have ended by then.
+/// A leader that was cut off from the others does not know at once that there is a new one. If it
+/// went on answering heartbeats, the nodes on its side would keep `stop` tasks running that the new
+/// leader replaces. The new leader starts after the majority's last answer and waits for the fence
+/// timeout and its margin; leases that began until [`CONFIRMED_FOR`] after that answer have ended
+/// by then.
 ///
-/// A lease begins when the node sends its heartbeat, so the time of the answer does not matter. That lets a heartbeat
-/// wait for managers that are far away, or whose links are full.
+/// A lease begins when the node sends its heartbeat, so the time of the answer does not matter.
+/// That lets a heartbeat wait for managers that are far away, or whose links are full.
 #[derive(Default)]
 pub(super) struct Unanswered(VecDeque<(u64, Instant)>);
 
@@ -41,7 +43,8 @@ impl Unanswered {
         self.0.push_back((sequence, Instant::now()));
     }
 
-    /// Removes the heartbeats that may be answered, and returns the newest, whose answer stands for all of them.
+    /// Removes the heartbeats that may be answered, and returns the newest, whose answer stands for
+    /// all of them.
     pub(super) fn take_confirmed(&mut self, consensus: &dyn Consensus) -> Option<u64> {
         let count = self.count_confirmed(consensus);
         self.0.drain(..count).next_back().map(|(sequence, _)| sequence)
@@ -58,7 +61,8 @@ impl Unanswered {
     }
 
     fn count_confirmed(&self, consensus: &dyn Consensus) -> usize {
-        // The clock is read first. A pause between these two lines then makes the majority's answer seem older, not newer.
+        // The clock is read first. A pause between these two lines then makes the majority's answer
+        // seem older, not newer.
         let now = Instant::now();
         let Some(silence) = consensus.majority_silence() else { return 0 };
         self.0.partition_point(|(_, arrival)| silence < now - *arrival + CONFIRMED_FOR)
@@ -77,9 +81,9 @@ impl LeaseBook {
 }
 
 impl Leases for LeaseBook {
-    /// A lease ends at most one lease length after the last contact with the node. A new leader has had no contact yet,
-    /// so it treats every node as alive for as long as its predecessor's leases may last, except those already given
-    /// up.
+    /// A lease ends at most one lease length after the last contact with the node. A new leader has
+    /// had no contact yet, so it treats every node as alive for as long as its predecessor's leases
+    /// may last, except those already given up.
     fn live(&self, state: &State) -> BTreeSet<NodeId> {
         let lease = state.heartbeats().lease;
         let now = Instant::now();

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tracing::debug;
 
-/// The open sessions, and when each node was last heard from. One lock, so that a node can't be declared down between
-/// its hello and the report of it.
+/// The open sessions, and when each node was last heard from. One lock, so that a node can't be
+/// declared down between its hello and the report of it.
 pub(super) struct Live {
     pub(super) sessions: BTreeMap<NodeId, Session>,
     pub(super) liveness: Liveness,

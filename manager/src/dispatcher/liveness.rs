@@ -11,16 +11,18 @@ pub const TICK_PERIOD: Duration = Duration::from_millis(50);
 /// How long a node that has announced a restart may be silent.
 pub(super) const HOLD_MAX: Duration = Duration::from_secs(60);
 
-/// A check that is later than this was stalled, and nothing could be received during that time either.
+/// A check that is later than this was stalled, and nothing could be received during that time
+/// either.
 const LATENESS_IGNORED: Duration = Duration::from_millis(20);
 
-/// A leader that was stalled for this long has lost its connections, so every node gets a fresh down limit.
+/// A leader that was stalled for this long has lost its connections, so every node gets a fresh
+/// down limit.
 const LATENESS_FORGIVEN_ALL: Duration = Duration::from_secs(1);
 
 /// When each node was last heard from, counting only time in which this leader could receive.
 ///
-/// A leader whose own timer woke late (a stopped process, a busy machine) must not declare nodes down for its own
-/// lateness. So that lateness is subtracted from the silence of every node.
+/// A leader whose own timer woke late (a stopped process, a busy machine) must not declare nodes
+/// down for its own lateness. So that lateness is subtracted from the silence of every node.
 #[derive(Debug)]
 pub struct Liveness {
     /// The contact time that is assumed for nodes that have not been heard yet.
@@ -69,8 +71,9 @@ impl Liveness {
         self.nodes.contains_key(&node_id)
     }
 
-    /// The node said good-bye. It no longer counts as in contact, but its silence begins only now. Otherwise the
-    /// watchdog would judge it while the good-bye is on its way into the store, and overwrite that.
+    /// The node said good-bye. It no longer counts as in contact, but its silence begins only now.
+    /// Otherwise the watchdog would judge it while the good-bye is on its way into the store, and
+    /// overwrite that.
     pub fn signed_off(&mut self, node_id: NodeId, now: Instant) {
         self.nodes.insert(node_id, LastContact { at: now, deaf: self.deaf, signed_off: true });
     }
@@ -80,7 +83,8 @@ impl Liveness {
         self.nodes.remove(&node_id);
     }
 
-    /// Must be called regularly, `pause` after the last call; a delay does not count against any node.
+    /// Must be called regularly, `pause` after the last call; a delay does not count against any
+    /// node.
     pub fn look(&mut self, now: Instant, pause: Duration) {
         let late = now.saturating_duration_since(self.last_look).saturating_sub(pause);
         self.last_look = now;

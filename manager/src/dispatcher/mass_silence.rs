@@ -1,5 +1,6 @@
-//! When most nodes fall silent at once, the fault is probably in the managers' own network. Moving every task onto the
-//! few nodes that are left would turn that into an outage, so for a while no node is declared down.
+//! When most nodes fall silent at once, the fault is probably in the managers' own network. Moving
+//! every task onto the few nodes that are left would turn that into an outage, so for a while no
+//! node is declared down.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -7,13 +8,15 @@ use tokio::time::Instant;
 /// With fewer silent nodes than this, it is just as likely that they have really failed.
 const SILENT_MIN: usize = 3;
 
-/// The longest time for which nothing is replaced. The cluster's slowdown multiplies it, and the next one.
+/// The longest time for which nothing is replaced. The cluster's slowdown multiplies it, and the
+/// next one.
 pub(super) const GRACE: Duration = Duration::from_secs(60);
 
 /// Nodes don't all reconnect at the same moment. The last ones get this long once most are back.
 const RECONNECT_TIME: Duration = Duration::from_secs(5);
 
-/// A count of the nodes that are expected to send heartbeats. Those that are down or restarting are left out.
+/// A count of the nodes that are expected to send heartbeats. Those that are down or restarting are
+/// left out.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Census {
     pub(super) nodes: usize,
@@ -34,7 +37,8 @@ struct Episode {
 pub(super) struct MassSilence(Option<Episode>);
 
 impl MassSilence {
-    /// Takes the newest count. While no node may be declared down, it returns the count that is the reason.
+    /// Takes the newest count. While no node may be declared down, it returns the count that is the
+    /// reason.
     pub(super) fn observe(
         &mut self,
         census: Census,

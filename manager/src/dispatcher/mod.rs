@@ -1,8 +1,9 @@
 //! The dispatcher: streams assignments to each node, receives statuses, and detects silent nodes.
 //!
-//! The dispatcher runs on the leader only and keeps only the data that it received: sessions and heartbeats live in
-//! memory, and its decisions go into the store like every loop's. A closed connection means nothing by itself, because
-//! a daemon may come back; only silence for the down limit makes a node DOWN.
+//! The dispatcher runs on the leader only and keeps only the data that it received: sessions and
+//! heartbeats live in memory, and its decisions go into the store like every loop's. A closed
+//! connection means nothing by itself, because a daemon may come back; only silence for the down
+//! limit makes a node DOWN.
 //!
 //! * [`assignments`]: which tasks a node must know, pure.
 //! * `backlog`: a session's reports, until the node's write budget allows them.
@@ -14,7 +15,8 @@
 //! * `writer`: puts everything that sessions report into as few entries as possible.
 //! * `leases`: who may still hold a lease, and whether this manager may renew one.
 //! * `session`: one node's stream.
-//! * `term`: the state that all of these share during one leadership; `live`: its sessions and heartbeats.
+//! * `term`: the state that all of these share during one leadership; `live`: its sessions and
+//!   heartbeats.
 
 pub mod assignments;
 mod backlog;
@@ -69,7 +71,8 @@ impl Dispatcher {
         Self(Arc::new(Inner { context, term: Mutex::new(None) }))
     }
 
-    /// Follows leadership until cancelled: each time this manager becomes leader, everything starts afresh.
+    /// Follows leadership until cancelled: each time this manager becomes leader, everything starts
+    /// afresh.
     pub async fn run(&self) {
         let serve = |term: Context| {
             let dispatcher = self.clone();

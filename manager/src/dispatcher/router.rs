@@ -1,4 +1,5 @@
-//! Follows the store and notifies the affected sessions; the work per change does not grow with the number of nodes.
+//! Follows the store and notifies the affected sessions; the work per change does not grow with the
+//! number of nodes.
 
 use super::assignments::{node_concerned, standstill_concerned};
 use super::live::resend_drained;
@@ -49,7 +50,8 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
                 {
                     drained.push((node_id, task_id));
                 }
-                // The change of a task that the gate holds is sent later, when the gate releases it.
+                // The change of a task that the gate holds is sent later, when the gate releases
+                // it.
                 let held = task.is_some_and(|task| term.gate.holds(&state, task, now));
                 if !held
                     && let Some((node_id, task_id)) = node_concerned(change)

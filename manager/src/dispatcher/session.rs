@@ -31,8 +31,8 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that accepts no message for this long is considered gone.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Shortest time between two sets of changes. The first change after a pause is sent at once; later ones within this
-/// period are batched.
+/// Shortest time between two sets of changes. The first change after a pause is sent at once; later
+/// ones within this period are batched.
 const CHANGES_PERIOD: Duration = Duration::from_millis(4);
 
 /// Stands for a hold among the batches that wait for the store. A node counts its own from 1.
@@ -138,9 +138,9 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
     }
 }
 
-/// The answer to a caller whose id and key are not a node's. A manager that leads since a moment ago may not have
-/// applied yet that it has joined, and a removal ends all of the node's tasks: so it is announced only after a majority
-/// has confirmed this leader's view.
+/// The answer to a caller whose id and key are not a node's. A manager that leads since a moment
+/// ago may not have applied yet that it has joined, and a removal ends all of the node's tasks: so
+/// it is announced only after a majority has confirmed this leader's view.
 async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
     let context = &term.context;
     let knows = || {
@@ -175,7 +175,8 @@ fn check(term: &Term, node_id: NodeId, it: NodeMessage) -> Result<Checked<NodeMe
     Reporter { state, node_id, now }.check(it)
 }
 
-/// Shows in `info` and `node inspect` why the node has no session. Only the watchdog may declare it down.
+/// Shows in `info` and `node inspect` why the node has no session. Only the watchdog may declare it
+/// down.
 fn record_refusal(term: &Term, node_id: NodeId, description: NodeDescription, reason: &str) {
     let state = term.context.store.view();
     let Some(node) = state.node(node_id) else {
@@ -200,7 +201,8 @@ async fn dismiss(node_id: NodeId, mut stream: RpcStream, farewell: &ManagerMessa
     if let Err(err) = stream.send(farewell).await.and(stream.finish().await) {
         debug!(%node_id, err = &err as &dyn std::error::Error, "the node left before it was notified");
     }
-    // A node reads the farewell only once it has sent all of its hello, which may be longer than its window.
+    // A node reads the farewell only once it has sent all of its hello, which may be longer than
+    // its window.
     if let Ok((mut rest, _write)) = stream.into_bytes().await {
         let mut sink = tokio::io::sink();
         drop(tokio::time::timeout(HELLO_TIMEOUT, tokio::io::copy(&mut rest, &mut sink)).await);
@@ -256,7 +258,8 @@ impl Active {
         Ok(())
     }
 
-    /// Tells the node its heartbeat period, its fence timeout, and whether tasks reach the cloud's metadata service.
+    /// Tells the node its heartbeat period, its fence timeout, and whether tasks reach the cloud's
+    /// metadata service.
     async fn send_terms(&mut self, state: &State) -> Result<(), SessionError> {
         let Heartbeats { period, fence_timeout, .. } =
             *self.sent_heartbeats.insert(state.heartbeats());
@@ -272,8 +275,8 @@ impl Active {
         .await
     }
 
-    /// Sends what the outbox holds. Contents come from the newest view, so that nothing older ever follows something
-    /// newer.
+    /// Sends what the outbox holds. Contents come from the newest view, so that nothing older ever
+    /// follows something newer.
     async fn flush(&mut self) -> Result<Flow, SessionError> {
         if let Some(sent_at) = self.changes_sent_at {
             tokio::time::sleep_until(sent_at + CHANGES_PERIOD).await;
@@ -406,8 +409,9 @@ impl Active {
         if state.node(self.node_id).is_some_and(|node| node.status.state != NodeState::Ready) {
             self.term.revival.notify_one();
         }
-        // While the store shows the node as down, the orchestrator may replace its fenced tasks at any moment. The node
-        // must learn of every such decision before a lease lets it start them again.
+        // While the store shows the node as down, the orchestrator may replace its fenced tasks at
+        // any moment. The node must learn of every such decision before a lease lets it start them
+        // again.
         let is_down = is_down(&state, self.node_id);
         if std::mem::replace(&mut self.was_down, is_down) && !is_down {
             let messages = assignments::complete(&state, self.node_id, self.sequence, &|_| false);
@@ -455,7 +459,8 @@ impl Active {
         self.term.writer.report(Report { actions, ack })
     }
 
-    /// A node without budget is not signed off. It is declared down once it has been silent for the down limit.
+    /// A node without budget is not signed off. It is declared down once it has been silent for the
+    /// down limit.
     fn goodbye(&self) {
         let node_id = self.node_id;
         let status = NodeStatus {

@@ -33,7 +33,8 @@ impl Term {
         let was_present =
             state.node(node_id).is_some_and(|node| node.description.is_some() && !node.is_down());
         let mut live = self.live.lock();
-        // Thousands of nodes take a while to reach a new leader. As long as they arrive, the others may be in the queue.
+        // Thousands of nodes take a while to reach a new leader. As long as they arrive, the others
+        // may be in the queue.
         if state.slowdown() > 1 && was_present && !live.liveness.knows(node_id) {
             live.liveness.extend_grace(Instant::now());
         }

@@ -184,7 +184,8 @@ impl Fixture {
         Self { consensus, store, dispatcher, _running: running }
     }
 
-    /// Makes tasks and binds them to their nodes, which are ready for the occasion, in one entry each.
+    /// Makes tasks and binds them to their nodes, which are ready for the occasion, in one entry
+    /// each.
     async fn create(&self, tasks: impl IntoIterator<Item = Task>) {
         let tasks: Vec<_> = tasks.into_iter().collect();
         let mut created = Vec::new();

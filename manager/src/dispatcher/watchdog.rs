@@ -1,5 +1,6 @@
-//! Marks nodes DOWN when they have been silent for the down limit, UNKNOWN when a new leader has not heard from them
-//! yet or when most nodes are silent, and READY again when they are heard from while stored in another state.
+//! Marks nodes DOWN when they have been silent for the down limit, UNKNOWN when a new leader has
+//! not heard from them yet or when most nodes are silent, and READY again when they are heard from
+//! while stored in another state.
 
 use super::live::{Live, Session};
 use super::liveness::{HOLD_MAX, Liveness, TICK_PERIOD};
@@ -15,14 +16,15 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::warn;
 
-/// How long a new leader gives nodes to find it before marking them UNKNOWN. Usually all of them are back within a
-/// fraction of it, and nothing needs to be written.
+/// How long a new leader gives nodes to find it before marking them UNKNOWN. Usually all of them
+/// are back within a fraction of it, and nothing needs to be written.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(1);
 
 /// A node counts as alive if it was heard within this time.
 const ALIVE_SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// Time between two looks while every node is on time. A stall of the leader that is shorter than this may go unseen.
+/// Time between two looks while every node is on time. A stall of the leader that is shorter than
+/// this may go unseen.
 const CALM_PERIOD: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(term: &Term) {
@@ -83,8 +85,8 @@ impl<'a> LivenessCheck<'a> {
         TICK_PERIOD * self.state.slowdown()
     }
 
-    /// The time until the next look. A node is in doubt if it has had no contact with this leader, or has been silent
-    /// for half the down limit.
+    /// The time until the next look. A node is in doubt if it has had no contact with this leader,
+    /// or has been silent for half the down limit.
     fn pause(&self) -> Duration {
         let calm = (CALM_PERIOD * self.state.slowdown()).min(self.down_limit / 4);
         let is_in_doubt = |node: &Node| {
@@ -104,7 +106,8 @@ impl<'a> LivenessCheck<'a> {
 
     /// Whether the node should be sending heartbeats, so that its silence means a fault.
     fn is_expected(&self, node: &Node) -> bool {
-        // A hold is counted in silence, not by its stored time: wall clocks jump, and it may have extended the lease.
+        // A hold is counted in silence, not by its stored time: wall clocks jump, and it may have
+        // extended the lease.
         let hold = HOLD_MAX.max(HELD_LEASE + self.down_limit);
         let is_held = node.hold_until.is_some() && self.silence(node) < hold;
         // A node that was added but has never connected has no tasks to lose.
@@ -112,8 +115,9 @@ impl<'a> LivenessCheck<'a> {
         !node.is_down() && !is_held && !never_came
     }
 
-    /// Nodes that are cut off together have sent their last heartbeats at different moments. Counting from half the down
-    /// limit includes all of them before the first would be declared down.
+    /// Nodes that are cut off together have sent their last heartbeats at different moments.
+    /// Counting from half the down limit includes all of them before the first would be declared
+    /// down.
     fn census(&self) -> Census {
         let expected = self.state.nodes().filter(|node| self.is_expected(node));
         expected.fold(Census::default(), |count, node| Census {
@@ -153,7 +157,8 @@ impl<'a> LivenessCheck<'a> {
         }
         let slowdown = self.state.slowdown();
         if node.status.state == NodeState::Ready {
-            // The rebalancer relies on a dead node not being ready after the down limit, however many others arrive.
+            // The rebalancer relies on a dead node not being ready after the down limit, however
+            // many others arrive.
             let is_late = silence >= UNKNOWN_AFTER * slowdown
                 || self.liveness.silence(node.id, self.now) >= self.down_limit;
             return (!is_in_contact && is_late).then_some(NodeLiveness::NoContact);
@@ -184,7 +189,8 @@ impl<'a> LivenessCheck<'a> {
                 (NodeState::Down, format!("no heartbeat for {:.1} s", silence.as_secs_f64()))
             }
         };
-        // The session's own report may be on its way into the store, and this one must not undo its address.
+        // The session's own report may be on its way into the store, and this one must not undo its
+        // address.
         let addr = self.sessions.get(&node.id).map(|session| session.ip.to_string());
         NodeStatus { state, message, addr: addr.unwrap_or_else(|| node.status.addr.clone()) }
     }

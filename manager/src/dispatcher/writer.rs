@@ -1,5 +1,5 @@
-//! Puts session reports into the store, in as few entries as possible: while one entry is being written, everything
-//! that arrives waits for the next one.
+//! Puts session reports into the store, in as few entries as possible: while one entry is being
+//! written, everything that arrives waits for the next one.
 
 use super::outbox::Outbox;
 use crate::context::Context;

@@ -80,7 +80,8 @@ pub(crate) fn secret_text(state: &State, name: &str) -> Result<String, AccessErr
     Ok(String::from_utf8_lossy(&secret.newest.data.0).trim().to_owned())
 }
 
-/// The key in a secret. Authorities write theirs in one alphabet of Base64, and DNS servers in the other.
+/// The key in a secret. Authorities write theirs in one alphabet of Base64, and DNS servers in the
+/// other.
 pub(crate) fn secret_key(state: &State, name: &str) -> Result<Vec<u8>, AccessError> {
     let text = secret_text(state, name)?.replace('-', "+").replace('_', "/");
     let key = BASE64_STANDARD_NO_PAD.decode(text.trim_end_matches('='));

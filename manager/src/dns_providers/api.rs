@@ -29,7 +29,8 @@ pub(super) struct Dialect {
     pub(super) share: Share,
     /// The pause after a status 429 that names none.
     pub(super) pause: Duration,
-    /// JSON pointers to the code and the message of an error, and to the number of a list's last page.
+    /// JSON pointers to the code and the message of an error, and to the number of a list's last
+    /// page.
     pub(super) code_at: &'static str,
     pub(super) message_at: &'static str,
     pub(super) last_page_at: &'static str,
@@ -42,7 +43,8 @@ pub(super) struct Dialect {
 #[derive(Default)]
 pub(super) struct Account {
     limit: Mutex<Limit>,
-    /// The zones, and when they were listed. The lock is held during the listing, so that one serves all who wait.
+    /// The zones, and when they were listed. The lock is held during the listing, so that one
+    /// serves all who wait.
     pub(super) zones: tokio::sync::Mutex<Option<(Instant, Vec<Zone>)>>,
 }
 

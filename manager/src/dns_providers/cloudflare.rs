@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use shoal_model::dns_record::{Record, RecordData};
 use std::time::Duration;
 
-/// Cloudflare allows 1200 requests in five minutes, and blocks all of the user's tokens for five minutes after more.
+/// Cloudflare allows 1200 requests in five minutes, and blocks all of the user's tokens for five
+/// minutes after more.
 pub(super) const DIALECT: Dialect = Dialect {
     name: "Cloudflare",
     url: "https://api.cloudflare.com/client/v4",
@@ -51,7 +52,8 @@ pub(super) async fn list(
     for listed in api.list(&path, "result").await? {
         let text = |field: &str| listed[field].as_str().ok_or_else(|| api.malformed());
         let Some(data) = parse_value(text("type")?, text("content")?) else { continue };
-        // The API gives names outside of ASCII in Unicode. Any other name means that it has ignored the filter.
+        // The API gives names outside of ASCII in Unicode. Any other name means that it has ignored
+        // the filter.
         if text("name")?.is_ascii() && canonical(text("name")?) != name {
             continue;
         }

@@ -28,14 +28,16 @@ const ALIASES_MAX: usize = 8;
 const ZONES_AGE_MAX: Duration = Duration::from_secs(600);
 const NO_ZONE_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// Makes clients, and remembers each token's limit and zones between them. Clones share that memory.
+/// Makes clients, and remembers each token's limit and zones between them. Clones share that
+/// memory.
 #[derive(Clone, Default)]
 pub struct Providers {
     /// By a hash of the API's URL and the token.
     accounts: Arc<Mutex<BTreeMap<Vec<u8>, Arc<Account>>>>,
 }
 
-/// A client of the cluster's provider of DNS, with the settings and the token of one moment. Make one for each job.
+/// A client of the cluster's provider of DNS, with the settings and the token of one moment. Make
+/// one for each job.
 pub struct Dns(Backend);
 
 enum Backend {
@@ -44,7 +46,8 @@ enum Backend {
     Hetzner(Box<Hetzner>),
 }
 
-/// The shortest life of a record that the provider takes. [`Dns::change`] raises a shorter one to it.
+/// The shortest life of a record that the provider takes. [`Dns::change`] raises a shorter one to
+/// it.
 pub fn ttl_min(provider: &DnsProvider) -> Duration {
     match provider {
         DnsProvider::Update { .. } | DnsProvider::Hook { .. } => Duration::ZERO,
@@ -55,7 +58,8 @@ pub fn ttl_min(provider: &DnsProvider) -> Duration {
 const API_TTL_MIN: Duration = Duration::from_secs(60);
 
 impl Providers {
-    /// A client of [`dns_provider`]. It asks nobody yet. Fails with `NotSetUp` if there is none, or only a hook.
+    /// A client of [`dns_provider`]. It asks nobody yet. Fails with `NotSetUp` if there is none, or
+    /// only a hook.
     pub fn dns(&self, state: &State, clock: &Arc<dyn WallClock>) -> Result<Dns, ProviderError> {
         self.dns_at(dns_provider(state).ok_or(ProviderError::NotSetUp)?, state, clock)
     }
@@ -85,8 +89,9 @@ impl Providers {
         }))
     }
 
-    /// A client of Hetzner's Cloud API for what visitors wait for, such as the move of a floating address. Its requests
-    /// never queue behind those for DNS, and only Hetzner's own status 429 holds them back, so the caller paces them.
+    /// A client of Hetzner's Cloud API for what visitors wait for, such as the move of a floating
+    /// address. Its requests never queue behind those for DNS, and only Hetzner's own status 429
+    /// holds them back, so the caller paces them.
     pub fn hetzner(&self, state: &State, access: &ApiAccess) -> Result<Hetzner, ProviderError> {
         Ok(Hetzner { api: self.api(&hetzner::DIALECT, state, access, Urgency::Urgent)? })
     }
@@ -117,8 +122,8 @@ impl Providers {
 }
 
 impl Dns {
-    /// The innermost of the provider's zones that holds `name`, or the error `NoZone`. The zones of an API are listed
-    /// once in ten minutes, so this seldom costs a request.
+    /// The innermost of the provider's zones that holds `name`, or the error `NoZone`. The zones of
+    /// an API are listed once in ten minutes, so this seldom costs a request.
     pub async fn zone_of(&self, name: &str) -> Result<Zone, ProviderError> {
         check_name(name)?;
         let (found, provider) = match &self.0 {
@@ -135,8 +140,8 @@ impl Dns {
         found.ok_or_else(|| ProviderError::NoZone { provider, name: name.to_owned() })
     }
 
-    /// The addresses, texts and the alias of exactly this name, sorted. What a wildcard would answer for it is not among
-    /// them. It costs one request to an API.
+    /// The addresses, texts and the alias of exactly this name, sorted. What a wildcard would
+    /// answer for it is not among them. It costs one request to an API.
     pub async fn list(&self, zone: &Zone, name: &str) -> Result<Vec<Record>, ProviderError> {
         check_name(name)?;
         let mut found: Vec<Record> = match &self.0 {
@@ -151,11 +156,12 @@ impl Dns {
         Ok(found)
     }
 
-    /// Changes the records of a name. A DNS server does so at once. An API first adds and then removes, so that the name
-    /// never lacks an address; only an alias has to go first, because it tolerates no other record beside it.
+    /// Changes the records of a name. A DNS server does so at once. An API first adds and then
+    /// removes, so that the name never lacks an address; only an alias has to go first, because it
+    /// tolerates no other record beside it.
     ///
-    /// To keep a name behind Cloudflare's proxy, give new addresses the `is_proxied` that [`Self::list`] has shown.
-    /// A proxied record's life is always 300 s.
+    /// To keep a name behind Cloudflare's proxy, give new addresses the `is_proxied` that
+    /// [`Self::list`] has shown. A proxied record's life is always 300 s.
     pub async fn change(
         &self,
         zone: &Zone,
@@ -174,8 +180,8 @@ impl Dns {
         self.send(zone, name, Edit { add: &added, remove: &others }).await
     }
 
-    /// The name at the end of the aliases that begin at `name`, with its zone. The provider is asked about its own
-    /// names, and the machine's resolver about all others.
+    /// The name at the end of the aliases that begin at `name`, with its zone. The provider is
+    /// asked about its own names, and the machine's resolver about all others.
     pub async fn follow_aliases(&self, name: &str) -> Result<(Zone, String), ProviderError> {
         let mut current = name.to_owned();
         for _ in 0..=ALIASES_MAX {
@@ -193,8 +199,8 @@ impl Dns {
         Err(ProviderError::AliasLoop { name: name.to_owned() })
     }
 
-    /// The nearest wildcard above `name` in the zone that has addresses or an alias, with those records. DNS applies it
-    /// to `name` only if neither that nor a name between them exists.
+    /// The nearest wildcard above `name` in the zone that has addresses or an alias, with those
+    /// records. DNS applies it to `name` only if neither that nor a name between them exists.
     pub async fn wildcard_above(
         &self,
         zone: &Zone,
@@ -210,8 +216,8 @@ impl Dns {
         Ok(None)
     }
 
-    /// Whether a question for `name` is answered with a record of the type of `like`, perhaps from a wildcard. An API
-    /// can't tell, so the machine's resolver is asked instead.
+    /// Whether a question for `name` is answered with a record of the type of `like`, perhaps from
+    /// a wildcard. An API can't tell, so the machine's resolver is asked instead.
     pub async fn answers(&self, name: &str, like: &RecordData) -> Result<bool, ProviderError> {
         let records = match &self.0 {
             Backend::Server(server) => server.ask(name, type_of(like)).await?.records,

@@ -3,7 +3,8 @@
 use super::access::AccessError;
 use std::time::Duration;
 
-/// A failed call. After any of these, a change may have taken effect in part. No message holds a token.
+/// A failed call. After any of these, a change may have taken effect in part. No message holds a
+/// token.
 #[derive(Debug, thiserror::Error)]
 pub enum ProviderError {
     #[error(
@@ -20,7 +21,8 @@ pub enum ProviderError {
     NoZone { provider: String, name: String },
     #[error("the aliases (CNAME) from `{name}` form a loop, or too long a chain")]
     AliasLoop { name: String },
-    /// No connection, no answer in time, a failure of the server, or an object that is busy. It is likely to pass.
+    /// No connection, no answer in time, a failure of the server, or an object that is busy. It is
+    /// likely to pass.
     #[error("{provider} is not available: {cause}")]
     Unavailable { provider: String, cause: String },
     /// The provider's limit of requests, or our own share of it, is used up.
@@ -29,7 +31,8 @@ pub enum ProviderError {
     /// The token or the key is wrong, or lacks a right.
     #[error("{provider} denies access: {reason}")]
     Denied { provider: String, reason: String },
-    /// The same request would be refused again. `code` is the API's own, such as `not_found` or `81058`.
+    /// The same request would be refused again. `code` is the API's own, such as `not_found` or
+    /// `81058`.
     #[error("{provider} refuses: {reason}")]
     Refused { provider: String, code: String, reason: String },
     #[error("the answer of {provider} is not what its API describes")]

@@ -126,7 +126,8 @@ impl Hetzner {
         Ok(())
     }
 
-    /// Adds records of one type. The API makes a set that is missing, and refuses another life than the set's.
+    /// Adds records of one type. The API makes a set that is missing, and refuses another life than
+    /// the set's.
     async fn add(
         &self,
         actions: &str,

@@ -1,5 +1,5 @@
-//! Keeps the requests with one token within the provider's limit. A new leader begins with a full share, so the shares
-//! are well below the limits.
+//! Keeps the requests with one token within the provider's limit. A new leader begins with a full
+//! share, so the shares are well below the limits.
 
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;

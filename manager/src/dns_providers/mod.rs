@@ -1,7 +1,9 @@
-//! The providers of the user's DNS zones (RFC 2136, Cloudflare, Hetzner), and the client of Hetzner's Cloud API.
+//! The providers of the user's DNS zones (RFC 2136, Cloudflare, Hetzner), and the client of
+//! Hetzner's Cloud API.
 //!
-//! A cluster has one provider of DNS, which `shoal cert config` sets: [`dns_provider`] reads it. It serves both the
-//! records of the routes' names and DNS-01. All calls here wait for another server, so a loop makes them in a job:
+//! A cluster has one provider of DNS, which `shoal cert config` sets: [`dns_provider`] reads it. It
+//! serves both the records of the routes' names and DNS-01. All calls here wait for another server,
+//! so a loop makes them in a job:
 //!
 //! ```text
 //! let dns = context.providers.dns(&state, &context.clock)?;
@@ -11,12 +13,14 @@
 //! ```
 //!
 //! * Names are in lower case, without the last dot. `*.example.com` is a name like any other.
-//! * Every call ends within a bounded time, and may be repeated. Nothing here retries: the caller does, and waits at least
-//!   for [`ProviderError::retry_after`]. Until then every call with that token fails without a request.
-//! * A token goes only to the API's own URL. No redirect is followed, and no error holds a token. An error does quote
-//!   the provider, so its text belongs in the quote of a condition.
+//! * Every call ends within a bounded time, and may be repeated. Nothing here retries: the caller
+//!   does, and waits at least for [`ProviderError::retry_after`]. Until then every call with that
+//!   token fails without a request.
+//! * A token goes only to the API's own URL. No redirect is followed, and no error holds a token.
+//!   An error does quote the provider, so its text belongs in the quote of a condition.
 //!
-//! The tests' stand-ins for both APIs are in `tests/it/entrance/provider_api.py`, and `providers.sh` there starts them.
+//! The tests' stand-ins for both APIs are in `tests/it/entrance/provider_api.py`, and
+//! `providers.sh` there starts them.
 
 mod access;
 mod api;

@@ -1,4 +1,5 @@
-//! Asks the machine's resolvers for records of one type, which the C library's lookup of addresses can't do.
+//! Asks the machine's resolvers for records of one type, which the C library's lookup of addresses
+//! can't do.
 
 use super::error::ProviderError;
 use super::message::{Answer, NO_ERROR, NO_SUCH_NAME, question};

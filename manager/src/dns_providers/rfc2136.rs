@@ -1,6 +1,7 @@
 //! A DNS server that takes signed updates (RFC 2136, RFC 8945), over TCP.
 //!
-//! The signatures of answers are not verified. Whoever can forge an answer on this connection can also drop the update.
+//! The signatures of answers are not verified. Whoever can forge an answer on this connection can
+//! also drop the update.
 
 use super::error::ProviderError;
 use super::message::{
@@ -94,7 +95,8 @@ impl Server {
         name: &str,
         edit: Edit<'_>,
     ) -> Result<(), ProviderError> {
-        // Knot ignores a record that it has already, even if its life differs. So such an address is removed first.
+        // Knot ignores a record that it has already, even if its life differs. So such an address
+        // is removed first.
         let renewed = edit.add.iter().map(|new| &new.data);
         let renewed = renewed.filter(|data| matches!(data, RecordData::Address(_)));
         let removed = edit.remove.iter().chain(renewed);
@@ -108,8 +110,8 @@ impl Server {
         }
     }
 
-    /// Whether the name has records of its own. An answer to a question may come from a wildcard, but the prerequisite of
-    /// an update takes names literally. This update changes nothing.
+    /// Whether the name has records of its own. An answer to a question may come from a wildcard,
+    /// but the prerequisite of an update takes names literally. This update changes nothing.
     async fn is_in_use(&self, zone: &Zone, name: &str) -> Result<bool, ProviderError> {
         let owner = wire_name(name).map_err(|err| self.unavailable(&err))?;
         let prerequisite = [owner, words(&[TYPE_ANY, CLASS_ANY, 0, 0, 0])].concat();

@@ -1,4 +1,5 @@
-//! Zones, changes of their records, and the text form of values, which both APIs take from zone files.
+//! Zones, changes of their records, and the text form of values, which both APIs take from zone
+//! files.
 
 use shoal_model::dns_record::{Record, RecordData};
 
@@ -17,7 +18,8 @@ pub struct Zone {
 /// A change of one name's records. Records that it does not mention stay.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Edit<'a> {
-    /// A record that is there already gets this one's life and `is_proxied`. Give all addresses of a family the same.
+    /// A record that is there already gets this one's life and `is_proxied`. Give all addresses of
+    /// a family the same.
     pub add: &'a [Record],
     /// A record that is not there is no error. None of these may be in `add` too.
     pub remove: &'a [RecordData],

@@ -1,9 +1,10 @@
-//! The leader's loop that keeps the set of ingress nodes in service. `shoal_rules::entrance` has its decisions.
+//! The leader's loop that keeps the set of ingress nodes in service. `shoal_rules::entrance` has
+//! its decisions.
 //!
-//! While anything follows that set, each ingress node is asked every second whether its proxy serves. Whether a node is
-//! dead is left to its heartbeats, except where they say nothing: after the leader has changed, and while the node's
-//! daemon restarts. The leader then connects to the proxy's ports. A machine accepts that however busy it is, and also
-//! without its daemon.
+//! While anything follows that set, each ingress node is asked every second whether its proxy
+//! serves. Whether a node is dead is left to its heartbeats, except where they say nothing: after
+//! the leader has changed, and while the node's daemon restarts. The leader then connects to the
+//! proxy's ports. A machine accepts that however busy it is, and also without its daemon.
 
 use crate::context::Context;
 use crate::netfeed::NetFeeds;
@@ -32,11 +33,12 @@ const PERIOD: Duration = Duration::from_secs(1);
 const ANSWER_LIFE: Duration = Duration::from_millis(2_500);
 /// That leaves room for one lost packet, which is sent again after a second.
 const CONNECT_WAIT: Duration = Duration::from_millis(1_300);
-/// A proxy that has crashed is started again at once, and its connections wait. One bad answer therefore proves nothing.
+/// A proxy that has crashed is started again at once, and its connections wait. One bad answer
+/// therefore proves nothing.
 const REFUSALS_MIN: u32 = 2;
 
-/// Keeps the set whenever this manager leads, until it stops. A manager without `nodes` can ask nobody, and takes the
-/// proxy of every node that is not down for one that serves.
+/// Keeps the set whenever this manager leads, until it stops. A manager without `nodes` can ask
+/// nobody, and takes the proxy of every node that is not down for one that serves.
 pub(crate) async fn run(context: Context, nodes: Option<Nodes>) {
     let lead = |term: Context| {
         let checks = Checks {
@@ -211,7 +213,8 @@ impl Known {
             Outcome::Asked(Some(check), sent_at) => {
                 self.asked_at = Some(now);
                 self.answer = Some(Answer { check, sent_at, received_at: now });
-                // Visitors have waited for as long as the node has, so a second look would only keep them waiting.
+                // Visitors have waited for as long as the node has, so a second look would only
+                // keep them waiting.
                 let has_hung = now.saturating_duration_since(sent_at) >= PROXY_TIMEOUT;
                 let weight = if has_hung { REFUSALS_MIN } else { 1 };
                 self.refusals =
@@ -285,8 +288,9 @@ mod tests {
     use super::*;
     use shoal_model::testing;
 
-    /// Each letter is an outcome, a second after the one before. The daemon says that the proxy `s`erves or that it does
-    /// `n`ot, finds that it `h`angs, or gives no answer (`?`). A connection succeeds (`+`) or fails (`-`).
+    /// Each letter is an outcome, a second after the one before. The daemon says that the proxy
+    /// `s`erves or that it does `n`ot, finds that it `h`angs, or gives no answer (`?`). A
+    /// connection succeeds (`+`) or fails (`-`).
     #[track_caller]
     fn check(node: &Node, outcomes: &str, expected: Option<ProxyVerdict>) {
         let mut known = Known::default();

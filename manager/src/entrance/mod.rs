@@ -1,14 +1,19 @@
 //! The leader's loops that lead visitors to the ingress nodes.
 //!
-//! * `in_service` keeps the set of ingress nodes that are in service, by the rules in `shoal_rules::entrance`. It asks
-//!   nothing and writes nothing until a user has set up something that follows this set, or a load balancer shows up.
-//! * `reachability` asks ingress nodes whether their ports are open and their tasks answer. Conditions follow from that.
-//! * `floating` gives the ingress nodes their orders about floating addresses, and has a provider assign those that need it.
-//!   A new holder is stored before anybody hears of it, and each order follows a check that this manager still leads.
-//! * `records` keeps the records of the routes' names in line with the nodes in service. It stores its claim on an address
-//!   before it asks the provider to add it, and touches no record that it has not claimed.
-//! * `certificates` gets the certificates of routes. Each step of an order is stored before the authority learns of it.
-//!   A new leader therefore continues the order, and still knows how long it must wait before the next attempt.
+//! * `in_service` keeps the set of ingress nodes that are in service, by the rules in
+//!   `shoal_rules::entrance`. It asks nothing and writes nothing until a user has set up something
+//!   that follows this set, or a load balancer shows up.
+//! * `reachability` asks ingress nodes whether their ports are open and their tasks answer.
+//!   Conditions follow from that.
+//! * `floating` gives the ingress nodes their orders about floating addresses, and has a provider
+//!   assign those that need it. A new holder is stored before anybody hears of it, and each order
+//!   follows a check that this manager still leads.
+//! * `records` keeps the records of the routes' names in line with the nodes in service. It stores
+//!   its claim on an address before it asks the provider to add it, and touches no record that it
+//!   has not claimed.
+//! * `certificates` gets the certificates of routes. Each step of an order is stored before the
+//!   authority learns of it. A new leader therefore continues the order, and still knows how long
+//!   it must wait before the next attempt.
 
 pub(crate) mod certificates;
 pub(crate) mod floating;

@@ -1,6 +1,8 @@
-//! Asks the ingress nodes whether visitors get through, and has each node's ports tried by another node.
+//! Asks the ingress nodes whether visitors get through, and has each node's ports tried by another
+//! node.
 //!
-//! The results are in [`Context::ingress`], from where `conditions` and `entrance::in_service` read them. They live in the leader's memory only.
+//! The results are in [`Context::ingress`], from where `conditions` and `entrance::in_service` read
+//! them. They live in the leader's memory only.
 
 use crate::conditions::is_reported_closed;
 use crate::context::Context;
@@ -22,7 +24,8 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 const PERIOD: Duration = Duration::from_secs(5);
 const NODES_AT_ONCE_MAX: usize = 64;
 
-/// A node's own answer, whether another node has reached its ports, and which of its confirmed addresses answer.
+/// A node's own answer, whether another node has reached its ports, and which of its confirmed
+/// addresses answer.
 type Answers = (IngressCheck, Option<[bool; 2]>, BTreeMap<IpAddr, bool>);
 
 /// Checks whenever this manager leads, until it stops.
@@ -82,7 +85,8 @@ fn inherited(state: &State) -> BTreeMap<NodeId, NodeWatch> {
     nodes.map(|node| (node.id, NodeWatch::inherited(is_reported_closed(state, node)))).collect()
 }
 
-/// A question to this node has no deadline of its own, and a hung proxy must not hold up the others.
+/// A question to this node has no deadline of its own, and a hung proxy must not hold up the
+/// others.
 async fn ask(nodes: &Nodes, state: &State, id: NodeId) -> Option<Answers> {
     let reached = match witness(state, nodes.own_id, id) {
         Some((witness, address)) => nodes.ask(Some(witness), &ConnectToIngress(address)).await.ok(),
@@ -93,8 +97,8 @@ async fn ask(nodes: &Nodes, state: &State, id: NodeId) -> Option<Answers> {
     Some((check, reached, try_addresses(nodes, state, id).await))
 }
 
-/// Tries the addresses that DNS records may name. One that the leader does not reach is tried by its own node too, since a
-/// firewall may keep only the leader out.
+/// Tries the addresses that DNS records may name. One that the leader does not reach is tried by
+/// its own node too, since a firewall may keep only the leader out.
 async fn try_addresses(nodes: &Nodes, state: &State, id: NodeId) -> BTreeMap<IpAddr, bool> {
     let entrance = state.entrance().filter(|_| records::settings(state).is_some());
     let addresses = entrance.map(|entrance| Vec::from_iter(entrance.addresses_of(id)));
@@ -110,7 +114,8 @@ async fn try_addresses(nodes: &Nodes, state: &State, id: NodeId) -> BTreeMap<IpA
     tried
 }
 
-/// The node that tries the ports of node `id`, and the address. That is the leader, or else a manager, or else a worker.
+/// The node that tries the ports of node `id`, and the address. That is the leader, or else a
+/// manager, or else a worker.
 fn witness(state: &State, leader: Option<NodeId>, id: NodeId) -> Option<(NodeId, IpAddr)> {
     let address = state.ready_node(id)?.description.as_ref()?.control_addr?.ip();
     let other = || {

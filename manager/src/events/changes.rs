@@ -1,7 +1,7 @@
 //! The one mapping from a change of the store to its event. Pure.
 //!
-//! It also covers what Docker has no events for: tasks, stacks, conditions and the cluster's volumes. So the history
-//! still shows what happened on a node that has died.
+//! It also covers what Docker has no events for: tasks, stacks, conditions and the cluster's
+//! volumes. So the history still shows what happened on a node that has died.
 
 use shoal_model::condition::{Condition, Subject};
 use shoal_model::event::{Event, EventType, NODE_ID_LABEL, SERVICE_NAME_LABEL, Scope};
@@ -18,7 +18,8 @@ use shoal_store::{Change, ChangeKind, Entity};
 /// The attributes whose old and new values an update event reports, where the object has them.
 type Facts = Vec<(&'static str, Option<String>)>;
 
-/// The event of a change, if it has one. It names the recorded stack of its object, which decides who sees it.
+/// The event of a change, if it has one. It names the recorded stack of its object, which decides
+/// who sees it.
 pub(super) fn event(change: &Change, time: Timestamp) -> Option<Event> {
     let before = change.before.as_ref();
     let exists = change.after.is_some();
@@ -221,7 +222,8 @@ fn of_dockers_object(change: &Change, time: Timestamp) -> Option<Event> {
     Some(event)
 }
 
-/// Tells that a move of a task begins or has failed. The failure's own text may quote an error that readers must not see.
+/// Tells that a move of a task begins or has failed. The failure's own text may quote an error that
+/// readers must not see.
 fn move_note(old: &Service, new: &Service) -> Option<String> {
     let before = &old.rebalance;
     let after = &new.rebalance;

@@ -17,18 +17,20 @@ use shoal_model::Timestamp;
 use shoal_store::{WatchItem, Watcher};
 use std::sync::Arc;
 
-/// After so many events the sink catches up, so that its queue keeps room for the events of the engine.
+/// After so many events the sink catches up, so that its queue keeps room for the events of the
+/// engine.
 const BURST_EVENTS_MAX: usize = 512;
 
-/// Passes the events from now on to `sink`. The tasks are not cancelled with the manager's loops, so the last changes
-/// before a shutdown still have their events.
+/// Passes the events from now on to `sink`. The tasks are not cancelled with the manager's loops,
+/// so the last changes before a shutdown still have their events.
 pub(crate) fn start(context: &Context, sink: Arc<dyn EventSink>) {
     let store = context.store.clone();
     shoal_spawn::spawn(follow_store(store.watch(), context.clock.now(), Arc::clone(&sink)));
     shoal_spawn::spawn(managers::follow(store, Arc::downgrade(&context.consensus), sink));
 }
 
-/// Runs until the store closes. A starting manager replays the entries from before `since`, which had their events then.
+/// Runs until the store closes. A starting manager replays the entries from before `since`, which
+/// had their events then.
 async fn follow_store(mut watcher: Watcher, since: Timestamp, sink: Arc<dyn EventSink>) {
     let mut is_live = false;
     let mut count = 0_usize;

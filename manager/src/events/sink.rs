@@ -9,8 +9,8 @@ pub trait EventSink: Send + Sync {
     /// Shows an event to the clients that listen on this node. It must not block.
     fn announce(&self, event: &Event);
 
-    /// Queues an event for the node's journal. It must not block. `entry` is the index of the Raft entry that has caused
-    /// the event, and the number of the change in that entry.
+    /// Queues an event for the node's journal. It must not block. `entry` is the index of the Raft
+    /// entry that has caused the event, and the number of the change in that entry.
     fn record(&self, event: &Event, entry: Option<(u64, usize)>);
 
     /// Waits, for a bounded time, until the queued events are written.

@@ -63,7 +63,8 @@ impl Catalogue {
         self.lists.get(&node).map_or(&[], |(_, list)| list)
     }
 
-    /// Returns the nodes that have the image, in the order of their ids. A node comes once for each platform of an index.
+    /// Returns the nodes that have the image, in the order of their ids. A node comes once for each
+    /// platform of an index.
     pub(super) fn holders(&self, image: &Digest) -> impl Iterator<Item = (NodeId, &HeldImage)> {
         let nodes = self.holders.get(image).into_iter().flatten();
         nodes.flat_map(|(node, all)| all.iter().map(move |held| (*node, &**held)))

@@ -1,4 +1,5 @@
-//! The nodes that are getting an image: their permissions, their sources, and which of them use the registry. Pure.
+//! The nodes that are getting an image: their permissions, their sources, and which of them use the
+//! registry. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, is_trusted, task_images};
 use shoal_model::NodeId;
@@ -24,7 +25,8 @@ const WANTS_PER_NODE_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Downloads {
-    /// The downloads by image and architecture, because an index stands for different blobs on each architecture.
+    /// The downloads by image and architecture, because an index stands for different blobs on each
+    /// architecture.
     downloads: BTreeMap<(Digest, String), Download>,
     /// For each released image, the time in milliseconds until which any node may get it.
     released: BTreeMap<Digest, u64>,
@@ -43,7 +45,8 @@ struct Member {
 }
 
 impl Downloads {
-    /// A worker may have the images of its tasks. `tags` are the image's, for tasks that have no digest.
+    /// A worker may have the images of its tasks. `tags` are the image's, for tasks that have no
+    /// digest.
     pub(super) fn permits(
         &self,
         state: &State,
@@ -75,8 +78,8 @@ impl Downloads {
         });
     }
 
-    /// A node goes to the registry if no origin is left for it. Origins that stall or lie are not judged here: one
-    /// starved node at a time goes there as well.
+    /// A node goes to the registry if no origin is left for it. Origins that stall or lie are not
+    /// judged here: one starved node at a time goes there as well.
     pub(super) fn guide(
         &mut self,
         (state, catalogue): (&State, &Catalogue),
@@ -97,7 +100,8 @@ impl Downloads {
         let download = self.downloads.entry(key).or_default();
         download.expire(now_ms);
         let holders = catalogue.holders(&want.image);
-        // A manifest names its blobs whoever asks. The node itself refuses to run a foreign one, and says why.
+        // A manifest names its blobs whoever asks. The node itself refuses to run a foreign one,
+        // and says why.
         let holders = holders.filter(|(_, held)| {
             held.pin.digest == want.image || held.pin.platform.architecture == machine
         });
@@ -134,9 +138,9 @@ impl Downloads {
     }
 }
 
-/// Whether the image comes from no registry. A plain worker's report is ignored if a manager or a builder has the
-/// image: it could make a manager record its copy as pulled, and that would put the builders' newer images out of the
-/// running.
+/// Whether the image comes from no registry. A plain worker's report is ignored if a manager or a
+/// builder has the image: it could make a manager record its copy as pulled, and that would put the
+/// builders' newer images out of the running.
 fn is_home_made(state: &State, catalogue: &Catalogue, want: &DownloadState) -> bool {
     let holders = || catalogue.holders(&want.image);
     let has_trusted = holders().any(|(id, _)| is_trusted(state, id));
@@ -150,8 +154,8 @@ impl Download {
     }
 }
 
-/// The nodes that `node` shares build steps with. A step can't be verified, and may hold secrets, so both sides must be
-/// trusted.
+/// The nodes that `node` shares build steps with. A step can't be verified, and may hold secrets,
+/// so both sides must be trusted.
 pub(super) fn builders(state: &State, catalogue: &Catalogue, node: NodeId) -> Vec<ImagePeer> {
     let others =
         state.nodes().map(|other| other.id).filter(|id| *id != node && catalogue.knows(*id));
@@ -165,7 +169,8 @@ fn source(state: &State, node_id: NodeId, origin: bool) -> Option<ImagePeer> {
     Some(ImagePeer { node_id, addr, origin, key: Some(node.public_key_digest) })
 }
 
-/// The origins or the relays for `node`. Each node prefers others, and keeps them from one guide to the next.
+/// The origins or the relays for `node`. Each node prefers others, and keeps them from one guide to
+/// the next.
 fn choose(
     state: &State,
     node: NodeId,

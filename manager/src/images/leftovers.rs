@@ -1,4 +1,5 @@
-//! Which images and build caches of stacks the cluster has no use for. Pure. See docs/reference/images-of-stacks.md.
+//! Which images and build caches of stacks the cluster has no use for. Pure. See
+//! docs/reference/images-of-stacks.md.
 
 use super::catalogue::task_images;
 use shoal_model::access::allowance::Allowed;
@@ -82,7 +83,8 @@ impl<'a> Uses<'a> {
                 *newest = image.tagged.max(*newest);
             }
         }
-        // A tag in a living stack may be that of a base image, or of a release that is still to come.
+        // A tag in a living stack may be that of a base image, or of a release that is still to
+        // come.
         let keeps = |image: &StackImage, tag: &Reference| {
             let newest = released.get(&tag.repository()).copied().flatten();
             let is_outdated = image.tagged.zip(newest).is_some_and(|(own, newest)| own < newest);

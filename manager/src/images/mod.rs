@@ -1,7 +1,9 @@
-//! Tracks which node has which image, and tells nodes where to get one. See docs/explanations/images-in-a-cluster.md.
+//! Tracks which node has which image, and tells nodes where to get one. See
+//! docs/explanations/images-in-a-cluster.md.
 //!
-//! This service runs on the leader and keeps nothing durable: a node's list lives as long as the stream that brought
-//! it. No byte of an image passes through here. A node's reports are trusted only as far as its role allows.
+//! This service runs on the leader and keeps nothing durable: a node's list lives as long as the
+//! stream that brought it. No byte of an image passes through here. A node's reports are trusted
+//! only as far as its role allows.
 
 mod catalogue;
 mod downloads;
@@ -33,13 +35,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a new leader waits for the lists of all nodes, times the slowdown. By then their streams to a dead leader
-/// have timed out.
+/// How long a new leader waits for the lists of all nodes, times the slowdown. By then their
+/// streams to a dead leader have timed out.
 const SETTLING_MS: u64 = 3_000;
 /// Time between two orders. Managers keep the spare copies, so they hear sooner.
 const MANAGER_ORDERS_PERIOD: Duration = Duration::from_secs(1);
 const WORKER_ORDERS_PERIOD: Duration = Duration::from_secs(5);
-/// Orders that ask for no work are repeated this rarely, in case the node has failed to save what services need.
+/// Orders that ask for no work are repeated this rarely, in case the node has failed to save what
+/// services need.
 const REPEAT_PERIOD: Duration = Duration::from_secs(10);
 /// A node that sends a list gets its next order this long after the last one, or at once.
 const ORDERS_PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -162,7 +165,8 @@ impl Tracker {
         }
     }
 
-    /// Comes before an answer by which a node removes something. A leader that has been replaced must not give one.
+    /// Comes before an answer by which a node removes something. A leader that has been replaced
+    /// must not give one.
     async fn confirm_leadership(&self, caller: NodeId) -> Result<(), RpcError> {
         let confirmed = self.context.consensus.read_barrier().await;
         confirmed.map_err(|err| RpcError::new(ErrorCode::NotLeader, err.to_string()))?;
@@ -208,8 +212,8 @@ impl Tracker {
         loop {
             let answer = self.with(|term, state, now_ms| {
                 require(catalogue::is_manager(state, caller))?;
-                // A plain worker's report counts only if no trusted node has the image. One report is enough then, so
-                // that no worker can keep an image out of the backups.
+                // A plain worker's report counts only if no trusted node has the image. One report
+                // is enough then, so that no worker can keep an image out of the backups.
                 let is_trusted = |id| catalogue::is_trusted(state, id);
                 let has_trusted = term.catalogue.holders(image).any(|(id, _)| is_trusted(id));
                 let counted =
@@ -297,7 +301,8 @@ impl Tracker {
 struct LastOrders(Option<(ImageDirectives, Instant)>);
 
 impl LastOrders {
-    /// If so, they count as sent. A node makes one attempt for each message, so orders that ask for work are repeated.
+    /// If so, they count as sent. A node makes one attempt for each message, so orders that ask for
+    /// work are repeated.
     fn is_worth_sending(&mut self, orders: &ImageDirectives) -> bool {
         let is_known = |(last, at): &(ImageDirectives, Instant)| {
             last == orders && at.elapsed() < REPEAT_PERIOD

@@ -19,7 +19,8 @@ struct Claim<'a> {
     node: NodeId,
     held: &'a HeldImage,
     at: Timestamp,
-    /// Whether the node is a manager or a builder. Other nodes could take any name by lying about the time.
+    /// Whether the node is a manager or a builder. Other nodes could take any name by lying about
+    /// the time.
     is_trusted: bool,
 }
 
@@ -38,9 +39,9 @@ impl Claim<'_> {
     }
 }
 
-/// The claims of the highest rank that no newer one replaces. Images made on workers compete with those made on managers.
-/// A worker's claim never counts for a repository that some node has from a registry. Against a builder's claim, that
-/// takes the word of a manager or a builder.
+/// The claims of the highest rank that no newer one replaces. Images made on workers compete with
+/// those made on managers. A worker's claim never counts for a repository that some node has from a
+/// registry. Against a builder's claim, that takes the word of a manager or a builder.
 pub(super) fn resolve(
     state: &State,
     catalogue: &Catalogue,
@@ -85,7 +86,8 @@ pub(super) fn resolve(
     });
     let trusted: Vec<_> = found.iter().copied().filter(|it| it.is_trusted).collect();
     found.retain(|it| !trusted.iter().any(|other| other.replaces(it)));
-    // A task takes the first claim. Trust comes before the platform, so a worker gains nothing by its choice of one.
+    // A task takes the first claim. Trust comes before the platform, so a worker gains nothing by
+    // its choice of one.
     let is_foreign = |it: &Claim<'_>| {
         let others = it.held.index.iter().flat_map(|index| &index.manifests);
         let mut pins = others.chain([&it.held.pin]);
@@ -108,8 +110,8 @@ pub(super) fn resolve(
     Some(NameClaims { rank, claims, newest, essence, index })
 }
 
-/// What the nodes have under a digest. Its platforms decide where tasks may run, so a plain worker is heard only if no
-/// trusted node has the image.
+/// What the nodes have under a digest. Its platforms decide where tasks may run, so a plain worker
+/// is heard only if no trusted node has the image.
 fn describe(
     state: &State,
     catalogue: &Catalogue,

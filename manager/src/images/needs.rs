@@ -6,7 +6,8 @@ use shoal_model::{NodeId, ServiceId};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The needs of all services for `node`, which has the images `held`. A node learns nothing about other images.
+/// The needs of all services for `node`, which has the images `held`. A node learns nothing about
+/// other images.
 pub(super) fn needs<'a>(
     state: &State,
     node: NodeId,
@@ -26,7 +27,8 @@ pub(super) fn needs<'a>(
     }
     let globals = state.services_global().flat_map(|service| service.specs());
     let mut of_globals: BTreeSet<_> = globals.flat_map(|spec| spec.task.named_volumes()).collect();
-    // An image that was built for a service must last until the service's turn in the deployment comes.
+    // An image that was built for a service must last until the service's turn in the deployment
+    // comes.
     let deploying = state.stacks().filter(|stack| stack.current.state.is_running());
     let parts = deploying.flat_map(|stack| state.parts_of(stack.current.deployment_id));
     for spec in parts.filter_map(|part| Some(&part.item.service()?.spec)) {

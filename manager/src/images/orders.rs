@@ -77,16 +77,18 @@ impl<'a> Releases<'a> {
         }
     }
 
-    /// Whether a service runs another image of the same name, and no rollback leads back to this one. Such an image needs no
-    /// last copy. Otherwise a team that prunes its builder would leave one image on some node with every release.
+    /// Whether a service runs another image of the same name, and no rollback leads back to this
+    /// one. Such an image needs no last copy. Otherwise a team that prunes its builder would leave
+    /// one image on some node with every release.
     fn is_outdated(&self, held: &HeldImage) -> bool {
         held.names.iter().any(|(name, _)| self.repositories.contains(&name.repository()))
             && !held.digests().any(|digest| self.digests.contains(digest.hex()))
     }
 }
 
-/// The names without a digest whose image this manager is to get, with its tag. They are those of tasks whose volumes have
-/// standby copies: without the image, a failover would lose the last writes and then serve nobody.
+/// The names without a digest whose image this manager is to get, with its tag. They are those of
+/// tasks whose volumes have standby copies: without the image, a failover would lose the last
+/// writes and then serve nobody.
 fn bare_spares(state: &State, catalogue: &Catalogue, node: NodeId) -> BTreeSet<Reference> {
     let copied = state.volumes().filter(|volume| volume.policy.copies.is_some());
     let tasks = copied.flat_map(|volume| {
@@ -102,7 +104,8 @@ fn bare_spares(state: &State, catalogue: &Catalogue, node: NodeId) -> BTreeSet<R
     spares
 }
 
-/// Whether `name` stands for an image that was made on `holder`, and `node` is its spare keeper and still lacks it.
+/// Whether `name` stands for an image that was made on `holder`, and `node` is its spare keeper and
+/// still lacks it.
 fn is_to_keep(
     state: &State,
     catalogue: &Catalogue,
@@ -141,8 +144,8 @@ pub(super) fn second_copy(
     missing.unwrap_or(SecondCopy::Done)
 }
 
-/// The only node with a platform of the image, and how far its copy is. A platform that can't get one does not count if
-/// the tasks can move to another.
+/// The only node with a platform of the image, and how far its copy is. A platform that can't get
+/// one does not count if the tasks can move to another.
 fn missing_copy(
     state: &State,
     catalogue: &Catalogue,
@@ -176,7 +179,8 @@ fn only_holder(catalogue: &Catalogue, digest: &Digest, machine: &str) -> Option<
     holders.next().filter(|_| holders.next().is_none()).map(|(id, _)| id)
 }
 
-/// The node that is to get a second copy. Only managers are trusted with images that they do not run.
+/// The node that is to get a second copy. Only managers are trusted with images that they do not
+/// run.
 fn spare_keeper(
     state: &State,
     catalogue: &Catalogue,
@@ -197,8 +201,8 @@ fn need_of(state: &State, digest: &Digest) -> Option<(Need, Reference)> {
     state.images_pinned_to(digest).map(|image| (image.need, image.name)).max()
 }
 
-/// The nodes that must not remove their copy. The choice is the same for every asker, so that no two nodes rely on each
-/// other.
+/// The nodes that must not remove their copy. The choice is the same for every asker, so that no
+/// two nodes rely on each other.
 fn keepers(
     state: &State,
     catalogue: &Catalogue,

@@ -30,7 +30,8 @@ fn web() -> Reference {
     Reference::parse("web").unwrap()
 }
 
-/// Service `web` runs image `p` on node 3, and ran image `o` before. Its history also has image `h`.
+/// Service `web` runs image `p` on node 3, and ran image `o` before. Its history also has image
+/// `h`.
 fn cluster(label: &str) -> State {
     let mut objects = vec![Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())))];
     for number in 1..=5 {
@@ -67,9 +68,10 @@ fn cluster(label: &str) -> State {
     state
 }
 
-/// `3aM`: node 3 has image `a` as `web`, Made, Pulled or Copied. With `p` or `c` it is borrowed, and has no tag.
-/// A digit may follow for the time of the name. The images `a` and `A` differ only in their age.
-/// The image `x` is for another platform than the nodes'. The image `z` has a name that no service uses.
+/// `3aM`: node 3 has image `a` as `web`, Made, Pulled or Copied. With `p` or `c` it is borrowed,
+/// and has no tag. A digit may follow for the time of the name. The images `a` and `A` differ only
+/// in their age. The image `x` is for another platform than the nodes'. The image `z` has a name
+/// that no service uses.
 fn catalogue(holdings: &str) -> Catalogue {
     let mut catalogue = Catalogue::default();
     for number in 1..=5 {
@@ -310,7 +312,8 @@ fn a_second_copy_is_awaited_only_for_a_home_made_image_that_can_get_one() {
     assert_eq!(check(&alone), Some(CopyProgress::Impossible));
 }
 
-/// Node 1 has made image `x`, which is foreign to the nodes, at time 5. Its index `p` also has image `a`, which is not.
+/// Node 1 has made image `x`, which is foreign to the nodes, at time 5. Its index `p` also has
+/// image `a`, which is not.
 fn with_index(holdings: &str) -> Catalogue {
     let foreign = HeldImage::clone(&catalogue("1xM5").list(node(1))[0]);
     let native = catalogue("1aM").list(node(1))[0].pin.clone();

@@ -1,8 +1,9 @@
-//! Allocates resources that belong to no request: the network of published ports and the nodes' mesh addresses.
-//! Reclaims unused ones: address blocks, and the attachments and leases of nodes that have left.
+//! Allocates resources that belong to no request: the network of published ports and the nodes'
+//! mesh addresses. Reclaims unused ones: address blocks, and the attachments and leases of nodes
+//! that have left.
 //!
-//! Addresses of tasks come with their nodes, from the scheduler loop; those of services and containers when they are
-//! asked for.
+//! Addresses of tasks come with their nodes, from the scheduler loop; those of services and
+//! containers when they are asked for.
 
 use crate::runner::Reconciler;
 use ipnet::Ipv4Net;
@@ -114,7 +115,8 @@ impl AllocatorLoop {
         }
     }
 
-    /// Cleans up after departed nodes: containers at once, addresses once no more traffic is sent to them.
+    /// Cleans up after departed nodes: containers at once, addresses once no more traffic is sent
+    /// to them.
     fn plan_gone(&mut self, state: &State, cluster: &Cluster, now: Duration, pass: &mut Pass) {
         if self.gone.is_empty() {
             return;
@@ -198,7 +200,8 @@ fn wants_mesh(node: &Node) -> bool {
     node.mesh.is_none() && described.is_some_and(|description| description.wireguard.is_some())
 }
 
-/// The network of published ports, made once the first node reports which networks its machine has already.
+/// The network of published ports, made once the first node reports which networks its machine has
+/// already.
 fn make_ingress(
     state: &State,
     cluster: &Cluster,

@@ -1,7 +1,8 @@
 //! Keeps the conditions in the store in line with what the rules of [`crate::conditions`] find.
 //!
-//! A finding is written only once it has lasted for its grace period. A new leader begins that wait again. It keeps
-//! each stored condition whose symptom it also finds, so the start time of that condition survives.
+//! A finding is written only once it has lasted for its grace period. A new leader begins that wait
+//! again. It keeps each stored condition whose symptom it also finds, so the start time of that
+//! condition survives.
 
 use crate::conditions::{Finding, Inputs, Memory, derive, subjects};
 use crate::judgements::{Judgements, Subscription};
@@ -18,14 +19,16 @@ use std::time::Duration;
 const SPACING: Duration = Duration::from_millis(250);
 /// How often the leader's memory is read. It is polled, because nothing signals its changes.
 const MEMORY_PERIOD: Duration = Duration::from_secs(1);
-/// How often a subject with a finding is looked at, because time alone may end it. Findings that begin only because
-/// time has passed are found by the full pass.
+/// How often a subject with a finding is looked at, because time alone may end it. Findings that
+/// begin only because time has passed are found by the full pass.
 const FINDING_PERIOD: Duration = Duration::from_secs(5);
 /// The least time between two writes that change only the words of a condition.
 const REWORDING_PERIOD: Duration = Duration::from_secs(10);
-/// A broken path counts as mended after this long. Nodes must first report to a new leader, or in a new feed.
+/// A broken path counts as mended after this long. Nodes must first report to a new leader, or in a
+/// new feed.
 const PATH_LINGER: Duration = Duration::from_secs(5);
-/// The same for what the checks of ingress nodes find. A new leader must ask them, and a new task must be checked.
+/// The same for what the checks of ingress nodes find. A new leader must ask them, and a new task
+/// must be checked.
 const CHECK_LINGER: Duration = Duration::from_secs(10);
 
 /// The leader's loop that begins, rewords and ends conditions.

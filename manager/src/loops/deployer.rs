@@ -1,7 +1,8 @@
 //! Carries out the deployments of stacks, and deletes what stacks no longer need.
 //!
-//! A pass is one Raft entry that holds some steps of one deployment together with the stack's record of them. So a new
-//! leader goes on where the last one stopped, and a newer deployment makes the steps of the older one stale.
+//! A pass is one Raft entry that holds some steps of one deployment together with the stack's
+//! record of them. So a new leader goes on where the last one stopped, and a newer deployment makes
+//! the steps of the older one stale.
 
 use crate::runner::Reconciler;
 use shoal_model::command::{
@@ -29,7 +30,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An entry that has reached these limits gets no further step. Its remaining room is for the stack's record.
+/// An entry that has reached these limits gets no further step. Its remaining room is for the
+/// stack's record.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ACTIONS_MAX: usize = 500;
 
@@ -42,7 +44,8 @@ const REASON_BYTES_MAX: usize = 1 << 10;
 /// How often a service is checked while the deployment waits for it to stay stable.
 const SETTLING_PERIOD: Duration = Duration::from_millis(100);
 
-/// How often a service is checked while a task waits for its port. The end of that wait changes nothing in the store.
+/// How often a service is checked while a task waits for its port. The end of that wait changes
+/// nothing in the store.
 const PORT_PERIOD: Duration = Duration::from_secs(1);
 
 /// The leader's loop that deploys stacks.
@@ -255,7 +258,8 @@ impl Entry {
         self.finish(state)
     }
 
-    /// Promotes the canaries of the members. The others are released in later entries, which see these updates.
+    /// Promotes the canaries of the members. The others are released in later entries, which see
+    /// these updates.
     fn promote(&mut self, state: &State) -> Result<(), NotTaken> {
         for member in self.stack.deployment.members.clone() {
             self.take(canary::promotion(state, &member, self.now))?;
@@ -264,7 +268,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Takes the members back in the opposite order of their release, and ends the deployment once none is on its way.
+    /// Takes the members back in the opposite order of their release, and ends the deployment once
+    /// none is on its way.
     fn go_back(
         &mut self,
         state: &State,
@@ -302,14 +307,16 @@ impl Entry {
         Ok(())
     }
 
-    /// Moves the members on that have converged, failed, run out of time, or were changed by somebody else.
+    /// Moves the members on that have converged, failed, run out of time, or were changed by
+    /// somebody else.
     fn observe(&mut self, order: &Order<'_>, moment: Moment, pass: &mut Pass) {
         let state = &self.state;
         let deployment = &self.stack.deployment;
         let left = time_left(deployment, moment);
         let is_undecided = self.stack.undecided_canary().is_some();
         left.into_iter().for_each(|left| pass.wake_after(left));
-        // `docker stack rm` only removes services. Releasing the others would bring half of the stack back.
+        // `docker stack rm` only removes services. Releasing the others would bring half of the
+        // stack back.
         let is_gone = |member: &Member| member.id.is_some_and(|id| live(state, id).is_none());
         let gone = deployment.members.iter().find(|member| is_gone(member));
         let stages = deployment.members.iter().enumerate().map(|(index, member)| {
@@ -441,7 +448,8 @@ impl Entry {
             let old =
                 old.filter(|old| before.is_none_or(|new| is_in_the_way(&self.state, old, new)));
             let Some(old) = old else { continue };
-            // A service that somebody has updated since the commit is evidently still wanted, so it is not pruned.
+            // A service that somebody has updated since the commit is evidently still wanted, so it
+            // is not pruned.
             let is_changed = old.history.changed_at > Some(self.stack.deployment.started_at);
             if (is_changed && !has_rolled_itself_back(old))
                 || !self.owns(&old.spec.labels, old.stack())
@@ -460,8 +468,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Prunes once every member has its new spec and none may take the deployment back, and ends the deployment once
-    /// none is on its way.
+    /// Prunes once every member has its new spec and none may take the deployment back, and ends
+    /// the deployment once none is on its way.
     fn finish(&mut self, state: &State) -> Result<(), NotTaken> {
         let members = &self.stack.deployment.members;
         let any = |is: fn(&Stage) -> bool| members.iter().any(|member| is(&member.stage));
@@ -481,8 +489,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Removes the secrets and configs that only earlier versions define, unless a service, its rollback or a backup
-    /// needs them.
+    /// Removes the secrets and configs that only earlier versions define, unless a service, its
+    /// rollback or a backup needs them.
     fn prune_secrets(&mut self, state: &State) -> Result<(), NotTaken> {
         if !self.stack.deployment.options.prune {
             return Ok(());
@@ -525,16 +533,16 @@ impl Entry {
     }
 }
 
-/// Why a waiting member is left alone: somebody has written it since the commit, and the later write wins. Scaling
-/// and the automatic rollback of an earlier update don't count.
+/// Why a waiting member is left alone: somebody has written it since the commit, and the later
+/// write wins. Scaling and the automatic rollback of an earlier update don't count.
 fn interference(state: &State, member: &Member) -> Option<String> {
     let service = state.service_by_name(&member.name)?;
     (member.earlier_specs != Some(service.history.replaced) && !has_rolled_itself_back(service))
         .then(|| "not deployed: it was changed by another command meanwhile".to_owned())
 }
 
-/// The rest of the deployment's timeout. It counts anew for a promotion and for the way back, and not while a canary
-/// waits for a decision.
+/// The rest of the deployment's timeout. It counts anew for a promotion and for the way back, and
+/// not while a canary waits for a decision.
 fn time_left(deployment: &Deployment, now: Moment) -> Option<Duration> {
     let began = match (&deployment.reversal, deployment.canary_stage) {
         (Some(reversal), _) => reversal.started_at,
@@ -546,7 +554,8 @@ fn time_left(deployment: &Deployment, now: Moment) -> Option<Duration> {
     Some(timeout.saturating_sub(now.age(began)))
 }
 
-/// Deletes abandoned parts and stacks, and the secret data in the versions that are no longer being deployed.
+/// Deletes abandoned parts and stacks, and the secret data in the versions that are no longer being
+/// deployed.
 fn cleanup(state: &State, now: Moment) -> Vec<StoreAction> {
     let has_expired = |meta: &Meta| now.age(meta.updated_at) >= EXPIRY;
     let removal = |key, meta: &Meta| StoreAction::Remove { key, version: Some(meta.version) };

@@ -1,7 +1,8 @@
-//! Takes tasks off nodes that no longer take them: drained ones, and those that no longer satisfy the constraints.
+//! Takes tasks off nodes that no longer take them: drained ones, and those that no longer satisfy
+//! the constraints.
 //!
-//! The enforcer only ends tasks; the orchestrator makes their replacements. It leaves the tasks of unreachable nodes
-//! alone: a drain reaches them when they come back.
+//! The enforcer only ends tasks; the orchestrator makes their replacements. It leaves the tasks of
+//! unreachable nodes alone: a drain reaches them when they come back.
 
 use crate::runner::Reconciler;
 use shoal_model::command::StoreAction;
@@ -49,7 +50,8 @@ impl Reconciler for Enforcer {
             Some(Entity::Node(node)) => {
                 self.dirty.insert(node.id);
             }
-            // The task may have been assigned to the node between the node's change and the last pass.
+            // The task may have been assigned to the node between the node's change and the last
+            // pass.
             Some(Entity::Task(task)) if task.status.state == TaskState::Assigned => {
                 self.dirty.extend(task.node_id);
             }

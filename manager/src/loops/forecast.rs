@@ -1,4 +1,5 @@
-//! Runs the real loops on a copy of the store, with nodes on which every task starts at once and stays healthy.
+//! Runs the real loops on a copy of the store, with nodes on which every task starts at once and
+//! stays healthy.
 //!
 //! Nothing is proposed. Waits take no time: the copy's clock jumps to their end.
 

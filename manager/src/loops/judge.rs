@@ -1,7 +1,8 @@
 //! The loop that surveys the proxies while a release is judged or a route has failures.
 //!
-//! It writes nothing to the store, and keeps nothing beyond its term: a new leader counts from zero. The decisions are those of
-//! [`shoal_rules::judge`]. The orchestrator acts on the verdicts, and the loop of the conditions on the alarms.
+//! It writes nothing to the store, and keeps nothing beyond its term: a new leader counts from
+//! zero. The decisions are those of [`shoal_rules::judge`]. The orchestrator acts on the verdicts,
+//! and the loop of the conditions on the alarms.
 
 use crate::judgements::Judgements;
 use crate::netfeed::{NetFeeds, is_ingress_node};
@@ -122,7 +123,8 @@ impl JudgeLoop {
             alarms.services.extend(alarm);
         }
         self.watches.retain(|key, watch| {
-            // A service without a ready task has conditions of its own, or was scaled to zero on purpose.
+            // A service without a ready task has conditions of its own, or was scaled to zero on
+            // purpose.
             let route = state.route(key).filter(|route| route.spec.leads_to_tasks());
             let Some(service) = route.map(|route| route.service) else { return false };
             if Lineup::of(state, service).is_empty() {

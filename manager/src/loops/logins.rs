@@ -1,4 +1,5 @@
-//! The loop that forgets identities and credentials that have expired. The decision is [`clean_up`].
+//! The loop that forgets identities and credentials that have expired. The decision is
+//! [`clean_up`].
 
 use crate::runner::Reconciler;
 use shoal_rules::identities::lifecycle::clean_up;

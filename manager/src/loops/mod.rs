@@ -1,8 +1,10 @@
-//! Control loops: each reads a view of the store, computes a change with a pure function, and proposes it.
+//! Control loops: each reads a view of the store, computes a change with a pure function, and
+//! proposes it.
 //!
-//! Loops run on the leader only and talk to each other only through the store. Each starts with a full pass, then
-//! follows the watch queue, and starts over when it falls behind. A plan is never acted on blindly: `apply` refuses
-//! what no longer fits, and the loop plans again from a newer view.
+//! Loops run on the leader only and talk to each other only through the store. Each starts with a
+//! full pass, then follows the watch queue, and starts over when it falls behind. A plan is never
+//! acted on blindly: `apply` refuses what no longer fits, and the loop plans again from a newer
+//! view.
 //!
 //! * [`orchestrator`] makes tasks from services: slots, one task per node, restarts, updates.
 //! * [`scheduler`] gives pending tasks their nodes, or the reasons why they have none.
@@ -10,8 +12,10 @@
 //! * [`enforcer`] takes tasks off nodes that are drained or no longer satisfy the constraints.
 //! * [`allocator`] assigns mesh addresses and reclaims unused addresses.
 //! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
-//! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and failover.
-//! * `judge` surveys the proxies. It alone writes no entry: two other loops read its `Judgements` from memory.
+//! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and
+//!   failover.
+//! * `judge` surveys the proxies. It alone writes no entry: two other loops read its `Judgements`
+//!   from memory.
 //! * `conditions` stores what is wrong.
 //! * `slowdown` slows the heartbeats of a large cluster down.
 //! * `one_offs` clears away the tasks of `svc run` that have ended or were never started.
@@ -19,8 +23,8 @@
 //! * [`reaper`] deletes objects that are no longer needed.
 //! * `volume_stream` sends nodes their orders about volumes when those change.
 //!
-//! The loops for certificates, DNS records and alerts have modules of their own, and are started here too. `forecast` runs loops on a
-//! copy of the store, to show a user what a change would do.
+//! The loops for certificates, DNS records and alerts have modules of their own, and are started
+//! here too. `forecast` runs loops on a copy of the store, to show a user what a change would do.
 
 pub mod allocator;
 mod conditions;
@@ -52,7 +56,8 @@ use crate::runner;
 use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 
-/// Runs all loops until they are cancelled or this manager stops. The caller makes sure that this manager leads.
+/// Runs all loops until they are cancelled or this manager stops. The caller makes sure that this
+/// manager leads.
 pub async fn run_all(context: Context) {
     let mut loops = JoinSet::new();
     let judge = judge::JudgeLoop::new(context.netfeeds.clone(), context.judgements.clone());

@@ -1,8 +1,8 @@
 //! The loop that makes and replaces the tasks of services.
 //!
-//! It remembers which services need a decision, and for how long nodes have been down. The decision itself is
-//! `plan_service`. One loop decides everything about the tasks of a service, because two loops that both see an empty
-//! place would fill it twice.
+//! It remembers which services need a decision, and for how long nodes have been down. The decision
+//! itself is `plan_service`. One loop decides everything about the tasks of a service, because two
+//! loops that both see an empty place would fill it twice.
 
 use super::silence::Silence;
 use crate::judgements::{Judgements, Subscription};
@@ -38,7 +38,8 @@ impl Orchestrator {
         Self { verdicts: Subscription::to(&judgements.verdicts), ..Self::default() }
     }
 
-    /// For a forecast, which is to show where an update gets stuck, and not what its deadline does afterwards.
+    /// For a forecast, which is to show where an update gets stuck, and not what its deadline does
+    /// afterwards.
     pub(crate) fn without_deadlines() -> Self {
         Self { ignores_deadlines: true, ..Self::default() }
     }

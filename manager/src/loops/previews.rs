@@ -1,4 +1,5 @@
-//! The loop that removes previews when they expire. The decisions are in [`shoal_rules::preview_removal`].
+//! The loop that removes previews when they expire. The decisions are in
+//! [`shoal_rules::preview_removal`].
 
 use crate::runner::Reconciler;
 use shoal_model::Timestamp;
@@ -7,7 +8,8 @@ use shoal_rules::{IdSource, Moment, Pass, preview, preview_removal};
 use shoal_store::{Change, Entity, State};
 use std::time::Duration;
 
-/// A new leader that finds a preview overdue by more than this has either a wrong clock or a long outage behind it.
+/// A new leader that finds a preview overdue by more than this has either a wrong clock or a long
+/// outage behind it.
 const OVERDUE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// It can't tell which, so it lets the preview's lifetime pass once more, but no more than this.
@@ -23,7 +25,8 @@ pub(super) struct PreviewLoop {
 }
 
 impl PreviewLoop {
-    /// The time, without the jumps forward that the clock has made under this leader. A wrong clock must delete no data.
+    /// The time, without the jumps forward that the clock has made under this leader. A wrong clock
+    /// must delete no data.
     fn steady_time(&mut self, now: Moment) -> Timestamp {
         let last = self.last.unwrap_or(now);
         let wall = now.wall.min(last.wall.plus(now.elapsed.saturating_sub(last.elapsed)));

@@ -1,8 +1,8 @@
-//! Deletes objects that are no longer needed: old tasks, removed tasks that have ended, services whose last task is
-//! gone.
+//! Deletes objects that are no longer needed: old tasks, removed tasks that have ended, services
+//! whose last task is gone.
 //!
-//! A record is deleted only when nothing of it can still run: its node has reported the end, or has left the cluster,
-//! or has been silent for [`ORPHAN_AFTER`].
+//! A record is deleted only when nothing of it can still run: its node has reported the end, or has
+//! left the cluster, or has been silent for [`ORPHAN_AFTER`].
 
 use crate::runner::Reconciler;
 use shoal_model::command::{ObjectKey, StoreAction};
@@ -19,11 +19,12 @@ use std::time::Duration;
 /// Silence of a node after which the fate of its unwanted tasks is given up.
 pub const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// Maximum number of ended tasks per slot that are kept for counting restarts, whatever `max_attempts` says.
+/// Maximum number of ended tasks per slot that are kept for counting restarts, whatever
+/// `max_attempts` says.
 const ATTEMPTS_KEPT_MAX: u64 = 100;
 
-/// Ended tasks of a place that a running update needs, however short the history is: the old task, the successor from
-/// an interrupted update, and the first failures.
+/// Ended tasks of a place that a running update needs, however short the history is: the old task,
+/// the successor from an interrupted update, and the first failures.
 const UPDATE_EVIDENCE_MAX: usize = 2 + ATTEMPTS_PER_PLACE;
 
 /// The leader's loop that deletes old tasks and removed services.
@@ -112,7 +113,8 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Moment) -> Pass {
         })
         .collect();
     if state.node(node_id).is_none() {
-        // The data of a slot stays on record, so that its task waits for the user instead of starting without it.
+        // The data of a slot stays on record, so that its task waits for the user instead of
+        // starting without it.
         let is_blank = |volume: &&Arc<Volume>| {
             (volume.bound_slots.is_empty()
                 && volume.used_by.is_empty()
@@ -128,8 +130,9 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Moment) -> Pass {
     pass
 }
 
-/// Whether the mere silence of its node lets the managers forget the task. One that is still wanted has no replacement,
-/// and would be stopped on its node's return. An unfenced one may still be writing to its volumes.
+/// Whether the mere silence of its node lets the managers forget the task. One that is still wanted
+/// has no replacement, and would be stopped on its node's return. An unfenced one may still be
+/// writing to its volumes.
 fn may_be_given_up(task: &Task) -> bool {
     task.desired > TaskState::Running
         && (task.volumes.is_empty() || task.on_partition == OnPartition::Stop)
@@ -139,7 +142,8 @@ fn remove(task: &Task) -> StoreAction {
     StoreAction::Remove { key: ObjectKey::Task(task.id), version: Some(task.meta.version) }
 }
 
-/// How many ended tasks a slot keeps: the cluster's setting, but at least as many as are needed to count restarts.
+/// How many ended tasks a slot keeps: the cluster's setting, but at least as many as are needed to
+/// count restarts.
 fn history_max(state: &State, service: &Service) -> usize {
     let configured = state.cluster().map_or(0, |cluster| cluster.spec.task_history_max);
     let attempts = service.spec.task.restart.max_attempts.unwrap_or(0);

@@ -75,7 +75,8 @@ struct Placed {
     again: bool,
 }
 
-/// Places the waiting tasks. The loop's cluster is the view of `state`, and holds the placements afterwards.
+/// Places the waiting tasks. The loop's cluster is the view of `state`, and holds the placements
+/// afterwards.
 fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSource) -> Placed {
     let mut placed = Placed::default();
     let now = moment.wall;
@@ -114,8 +115,8 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
             .node(node_id)
             .is_some_and(|node| check_affinities(state, task, node, None).is_err())
         {
-            // The task must be near one that this same pass places, and that placement may still be taken back. So it
-            // waits for the next pass, which the other task's assignment causes.
+            // The task must be near one that this same pass places, and that placement may still be
+            // taken back. So it waits for the next pass, which the other task's assignment causes.
             cluster.upsert_task(task);
             continue;
         }
@@ -183,8 +184,8 @@ fn is_needless_standby(state: &State, task: &Task) -> bool {
         })
 }
 
-/// An earlier task of the slot was ended while its node was down. The node is back, and the task is still stopping with
-/// its volumes open.
+/// An earlier task of the slot was ended while its node was down. The node is back, and the task is
+/// still stopping with its volumes open.
 fn awaits_last_writer(state: &State, task: &Task) -> bool {
     task.desired == TaskState::Running
         && state
@@ -192,7 +193,8 @@ fn awaits_last_writer(state: &State, task: &Task) -> bool {
             .any(|old| holds_node(old) && !old.volumes.is_empty() && !is_on_down_node(state, old))
 }
 
-/// Places the successors of stopped tasks first, so that no other task takes the room that was freed for them.
+/// Places the successors of stopped tasks first, so that no other task takes the room that was
+/// freed for them.
 fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timestamp) -> Plan {
     let mut successors = Vec::new();
     let mut beside = Vec::new();
@@ -398,7 +400,8 @@ impl Reconciler for SchedulerLoop {
             }
             (Some(Entity::Service(service)), None) => {
                 self.cluster.forget_service(service.id);
-                // The removed service's virtual addresses are free again, and a waiting task may need them.
+                // The removed service's virtual addresses are free again, and a waiting task may
+                // need them.
                 self.relevant |= !service.vips.is_empty();
             }
             // Addresses that a task waits for may be there now.
@@ -447,7 +450,8 @@ fn delays(state: &State, now: Moment) -> Pass {
     pass
 }
 
-/// The rest of the task's restart delay, if it has one. A clock that is set back makes it no longer than it was.
+/// The rest of the task's restart delay, if it has one. A clock that is set back makes it no longer
+/// than it was.
 fn delay_left(task: &Task, now: Moment) -> Option<Duration> {
     let (made, due) = (task.meta.created_at, task.not_before?);
     Some(due.since(now.wall).min(due.since(made).saturating_sub(now.age(made))))

@@ -1,6 +1,8 @@
-//! Slows heartbeats down as the cluster grows, so that the leader gets about a thousand a second at most.
+//! Slows heartbeats down as the cluster grows, so that the leader gets about a thousand a second at
+//! most.
 //!
-//! The factor is stored, because a new leader must judge nodes by the times that the old leader has sent them.
+//! The factor is stored, because a new leader must judge nodes by the times that the old leader has
+//! sent them.
 
 use crate::runner::Reconciler;
 use shoal_model::Cluster;
@@ -10,7 +12,8 @@ use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 use std::time::Duration;
 
-/// A cluster of up to this many nodes goes by its settings. The times double whenever the number of nodes has.
+/// A cluster of up to this many nodes goes by its settings. The times double whenever the number of
+/// nodes has.
 const NODES_AT_FULL_RATE: usize = 500;
 
 /// The leader's loop that sets [`Cluster::slowdown`].
@@ -44,8 +47,9 @@ impl Reconciler for SlowdownLoop {
             if slowdown_for(nodes + nodes / 10) >= present {
                 return pass;
             }
-            // A node learns the new period with its next heartbeat. Until then it keeps its old period, which is within
-            // the new down limit if the factor is halved once, but not if it is halved twice.
+            // A node learns the new period with its next heartbeat. Until then it keeps its old
+            // period, which is within the new down limit if the factor is halved once, but not if
+            // it is halved twice.
             let due = self.changed_at + cluster.heartbeats().down_limit * 2;
             if now.elapsed < due {
                 pass.wake_after(due - now.elapsed);

@@ -1,5 +1,5 @@
-//! Serves [`shoal_model::rpc::Method::VolumeFeed`]. The leader sends a node all its orders whenever one changes, and
-//! the node sends all its reports likewise.
+//! Serves [`shoal_model::rpc::Method::VolumeFeed`]. The leader sends a node all its orders whenever
+//! one changes, and the node sends all its reports likewise.
 
 use crate::claims::{Lane, NodeReports, found_data, volume_reports};
 use crate::context::Context;
@@ -24,7 +24,8 @@ const ORDERS_PERIOD: Duration = Duration::from_millis(20);
 /// How often reports that exceed their node's write budget are tried again.
 const BUDGET_PERIOD: Duration = Duration::from_millis(100);
 
-/// Lets nodes open their feeds, and wakes those that a change concerns, until this manager leads no more.
+/// Lets nodes open their feeds, and wakes those that a change concerns, until this manager leads no
+/// more.
 pub(crate) async fn run(context: Context) {
     let feeds = context.volume_feeds.clone();
     feeds.set_term(Some(context.cancel.clone()));
@@ -96,7 +97,8 @@ pub(crate) async fn serve(
     let Some(feed) = context.volume_feeds.open(node_id) else {
         return stream.reply::<()>(&refusal).await;
     };
-    // After a reboot, the first orders let a holder write again. They must not come from a leader that is deposed.
+    // After a reboot, the first orders let a holder write again. They must not come from a leader
+    // that is deposed.
     let result = if context.consensus.read_barrier().await.is_ok() {
         let (sender, receiver) = stream.split();
         tokio::select! {
@@ -124,8 +126,8 @@ async fn send(context: &Context, feed: &Feed, mut sender: RpcSender) -> Result<(
     }
 }
 
-/// Keeps reading while a list of reports waits for the node's write budget. A report gives the age of a copy, which
-/// would be wrong if the report had waited in a queue.
+/// Keeps reading while a list of reports waits for the node's write budget. A report gives the age
+/// of a copy, which would be wrong if the report had waited in a queue.
 async fn receive(
     context: &Context,
     feed: &Arc<Feed>,
@@ -154,7 +156,8 @@ async fn receive(
     }
 }
 
-/// Charges the node for the volumes about which it says something new, as each may be written whole.
+/// Charges the node for the volumes about which it says something new, as each may be written
+/// whole.
 fn is_paid(context: &Context, node_id: NodeId, before: &NodeReports, after: &NodeReports) -> bool {
     let state = context.store.view();
     let news = after.iter().filter(|(id, report)| before.get(*id) != Some(*report));

@@ -1,5 +1,5 @@
-//! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored with the task, so they
-//! hold nothing that changes with time.
+//! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored
+//! with the task, so they hold nothing that changes with time.
 
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
@@ -16,8 +16,8 @@ use shoal_store::{State, holds_node, slot_of};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The volumes that the tasks of removed services may still have open. Without a wait for them, a database that is removed
-/// and created again would run twice on the same files.
+/// The volumes that the tasks of removed services may still have open. Without a wait for them, a
+/// database that is removed and created again would run twice on the same files.
 pub(super) struct RemovedWriters<'a> {
     /// The name of a service, by the name of the volume or by the path of the host.
     open: BTreeMap<&'a str, &'a str>,
@@ -59,7 +59,8 @@ impl<'a> RemovedWriters<'a> {
         if self.open.is_empty() {
             return None;
         }
-        // A task that replaces one with the same mount adds no writer, and its service would be down meanwhile.
+        // A task that replaces one with the same mount adds no writer, and its service would be
+        // down meanwhile.
         let is_new = |name: &&str| {
             let has = |old: &Task| {
                 old.spec.named_volumes().chain(old.spec.written_paths()).any(|own| own == *name)
@@ -96,7 +97,8 @@ pub(super) fn before_placement(
     closed.or_else(|| second_writer(state, task)).or_else(|| removed.refusal(state, task))
 }
 
-/// Why the task must wait on the node that it has got. `prepared` are the volumes that this pass creates.
+/// Why the task must wait on the node that it has got. `prepared` are the volumes that this pass
+/// creates.
 pub(super) fn on_node(
     state: &State,
     prepared: &[Volume],
@@ -118,7 +120,8 @@ let holder = state.node_name(volume.node_id);
     })
 }
 
-/// Refuses a second writer of a volume that has one. `placed` are the earlier assignments of this pass.
+/// Refuses a second writer of a volume that has one. `placed` are the earlier assignments of this
+/// pass.
 pub(super) fn beside_one_writer(
     state: &State,
     placed: &[(&Task, NodeId)],
@@ -212,9 +215,9 @@ fn kept_closed(state: &State, volume: &Volume) -> Refusal {
     )
 }
 
-/// Refuses a task that could start with other data, or with the same shared data, while its slot may still be writing on
-/// a silent node. With local data that happens when an update changes the mounts. Otherwise the volume itself keeps the
-/// task waiting.
+/// Refuses a task that could start with other data, or with the same shared data, while its slot
+/// may still be writing on a silent node. With local data that happens when an update changes the
+/// mounts. Otherwise the volume itself keeps the task waiting.
 fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
     let service = state.service(task.service_id).filter(|_| task.slot != 0)?;
     let may_write =
@@ -245,8 +248,8 @@ fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
     ))
 }
 
-/// The new volumes of these placements that need an image for their snapshots. Each gets it before its first task: a
-/// conversion afterwards would stop a database in the middle of its first start.
+/// The new volumes of these placements that need an image for their snapshots. Each gets it before
+/// its first task: a conversion afterwards would stop a database in the middle of its first start.
 pub(super) fn to_prepare(
     state: &State,
     placements: &[(TaskId, NodeId)],
@@ -294,7 +297,8 @@ pub(super) fn to_prepare(
     prepared
 }
 
-/// Whether two versions of a volume give the same placements and the same refusals. Most changes are new sizes and ages.
+/// Whether two versions of a volume give the same placements and the same refusals. Most changes
+/// are new sizes and ages.
 pub(super) fn is_alike(one: &Volume, other: &Volume) -> bool {
     let seen = |volume: &Volume| {
         let flags = [

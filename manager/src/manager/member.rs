@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 const RECORD_NAME: &str = "member";
 const JOINING_NAME: &str = "joining";
-/// The directory with the last damaged log. It is named like a log, so that it is deleted with the others.
+/// The directory with the last damaged log. It is named like a log, so that it is deleted with the
+/// others.
 const DAMAGED_NAME: &str = "log-damaged";
 
 /// Why the record can't be used.
@@ -33,7 +34,8 @@ pub enum RecordError {
     },
 }
 
-/// The place: it is written once, after the log was created and before that has its first entry from others.
+/// The place: it is written once, after the log was created and before that has its first entry
+/// from others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MemberRecord {
     pub(super) raft_id: RaftNodeId,
@@ -65,8 +67,8 @@ impl MemberRecord {
     }
 }
 
-/// Says that whichever Raft id the cluster has for this node is unused, unless it is `spent`. The file is written before the
-/// node asks for an id, and deleted before it serves as a member.
+/// Says that whichever Raft id the cluster has for this node is unused, unless it is `spent`. The
+/// file is written before the node asks for an id, and deleted before it serves as a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Joining {
     /// The id that the node gives up.
@@ -104,11 +106,12 @@ pub(super) fn log_dir_name(raft_id: RaftNodeId) -> String {
     format!("log-{raft_id}")
 }
 
-/// Forgets the place in Raft and deletes its log: for a node that was demoted, has left, or starts over. The manager
-/// must have been shut down.
+/// Forgets the place in Raft and deletes its log: for a node that was demoted, has left, or starts
+/// over. The manager must have been shut down.
 ///
 /// # Errors
-/// The disk failed. The record is removed first, so leftover files are never mistaken for a membership.
+/// The disk failed. The record is removed first, so leftover files are never mistaken for a
+/// membership.
 pub fn forget(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
     remove(disk, &data_dir.join(RECORD_NAME))?;
     remove(disk, &data_dir.join(JOINING_NAME))?;
@@ -117,7 +120,8 @@ pub fn forget(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
     remove_logs(disk, data_dir, "")
 }
 
-/// Forgets the place in Raft, and keeps the log of `spent`, if there is one, instead of any older damaged log.
+/// Forgets the place in Raft, and keeps the log of `spent`, if there is one, instead of any older
+/// damaged log.
 pub(super) fn set_aside(
     disk: &dyn Disk,
     data_dir: &Path,

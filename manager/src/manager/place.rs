@@ -108,8 +108,8 @@ pub(super) async fn replace(
     }
 }
 
-/// Asks one manager after the other until the leader answers. A node whose own manager does not run refuses everybody, so
-/// a refusal counts only once all were asked.
+/// Asks one manager after the other until the leader answers. A node whose own manager does not run
+/// refuses everybody, so a refusal counts only once all were asked.
 async fn call_leader<Req: Serialize + Sync, Resp: DeserializeOwned>(
     connector: &dyn Connector,
     managers: &[ManagerPeer],
@@ -143,7 +143,8 @@ fn is_not_now(err: &CallError) -> bool {
     matches!(err, CallError::Remote(error) if error.code == ErrorCode::FailedPrecondition)
 }
 
-/// Neither a conflict with a concurrently joining node nor a reply from a non-leader is a final answer.
+/// Neither a conflict with a concurrently joining node nor a reply from a non-leader is a final
+/// answer.
 fn is_final(err: &CallError) -> bool {
     match err {
         CallError::Remote(error) => match error.code {

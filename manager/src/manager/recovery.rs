@@ -101,9 +101,9 @@ pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryErro
     }
 }
 
-/// Withdraws what a backup would otherwise bring back: join tokens that were rotated since, claims on DNS records and on
-/// floating addresses, and keys in the clear on a node that `is_sealed`.
-/// A backup of 0.1.0 that has volumes gets the feature level at which their stamps are compared.
+/// Withdraws what a backup would otherwise bring back: join tokens that were rotated since, claims
+/// on DNS records and on floating addresses, and keys in the clear on a node that `is_sealed`. A
+/// backup of 0.1.0 that has volumes gets the feature level at which their stamps are compared.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -122,7 +122,8 @@ pub fn renew_backup(
     let mut restored = entrance::current(state);
     entrance::forget_holders(&mut restored);
     actions.extend(entrance::write(state, restored));
-    // Only nodes of this level report their stamps, and only they leave the tasks of volumes alone until then.
+    // Only nodes of this level report their stamps, and only they leave the tasks of volumes alone
+    // until then.
     let is_held = state.nodes().any(|node| node.spec.labels.contains_key(level::HOLD_LABEL));
     let must_rise = !is_held && state.volumes().any(|volume| volume.has_local_data());
     if must_rise || state.feature_level() >= level::V0_2 {
@@ -150,9 +151,10 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Makes the node that signed the request the only manager, and all other managers workers. A key that `state`
-    /// does not know becomes a new node, with `availability`. The unlock key that its files are `sealed_with` stays in
-    /// force. So does its `present` certificate, if it will do and only an external authority could sign another.
+    /// Makes the node that signed the request the only manager, and all other managers workers. A
+    /// key that `state` does not know becomes a new node, with `availability`. The unlock key that
+    /// its files are `sealed_with` stays in force. So does its `present` certificate, if it will do
+    /// and only an external authority could sign another.
     ///
     /// # Errors
     /// See [`RecoveryError`].
@@ -168,8 +170,9 @@ impl Recovery {
         let request = SigningRequest::parse(signing_request_der)?;
         let now = clock.now();
         let cluster = Arc::clone(state.cluster().ok_or(RecoveryError::NoCluster)?);
-        // The lost history has used Raft ids and versions beyond this state's. The clock is ahead of both, so the former
-        // managers' messages never reach this log, and no node sees a version twice.
+        // The lost history has used Raft ids and versions beyond this state's. The clock is ahead
+        // of both, so the former managers' messages never reach this log, and no node sees a
+        // version twice.
         let now_ms = u64::try_from(now.since(Timestamp(0)).as_millis()).unwrap_or_default();
         let raft_id = RaftNodeId(now_ms.max(cluster.last_raft_id + 1));
         let index = now_ms.max(state.version().0 + 1);
@@ -230,7 +233,8 @@ impl Recovery {
         Ok(Self { certificate, own, raft_id, state })
     }
 
-    /// Replaces the log in `data_dir`. A crash leaves the old one or the new one. No manager may be running.
+    /// Replaces the log in `data_dir`. A crash leaves the old one or the new one. No manager may be
+    /// running.
     ///
     /// # Errors
     /// [`RecoveryError::Write`], [`RecoveryError::Record`].
@@ -252,15 +256,16 @@ impl Recovery {
     }
 }
 
-/// The node, as one whose stamps the volumes wait for. A node that has never had a session has no data.
+/// The node, as one whose stamps the volumes wait for. A node that has never had a session has no
+/// data.
 fn owing(node: &Node) -> Node {
     let mut node = node.clone();
     node.data.owes_report = node.description.is_some();
     node
 }
 
-/// Gives `node` its role in a cluster whose only manager is `own`. The other managers are gone by the operator's word, so
-/// nothing waits for them.
+/// Gives `node` its role in a cluster whose only manager is `own`. The other managers are gone by
+/// the operator's word, so nothing waits for them.
 fn recast(node: &Node, own: NodeId, level: u32) -> Option<StoreAction> {
     let role = if node.id == own { NodeRole::Manager } else { NodeRole::Worker };
     let is_awaited = level >= level::V0_2 && (node.id == own || node.manager.is_none());

@@ -1,4 +1,5 @@
-//! What is wrong, as this manager knows it. It asks no other manager, so it also answers without a leader.
+//! What is wrong, as this manager knows it. It asks no other manager, so it also answers without a
+//! leader.
 
 use super::ManagerHandle;
 use crate::conditions::lost_quorum;

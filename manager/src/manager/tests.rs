@@ -324,7 +324,8 @@ async fn a_manager_can_be_removed_right_after_its_demotion() {
         let removal = RemoveNode { id, force: true };
         assert_eq!(hosts[1].ask(removal.clone()).await, Err(ErrorCode::FailedPrecondition));
         hosts[1].set_role(id, NodeRole::Worker).await.unwrap();
-        // Its own manager refuses, or has stopped already. Either way the node is still there afterwards.
+        // Its own manager refuses, or has stopped already. Either way the node is still there
+        // afterwards.
         assert!(hosts[demoted].ask(removal.clone()).await.is_err());
         assert!(hosts[1].ask(GetNode(id)).await.is_ok());
         hosts[1].ask(removal).await.unwrap();

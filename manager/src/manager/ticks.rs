@@ -1,4 +1,5 @@
-//! The cluster's Raft ticks, in a file beside the log: Raft needs them before it can read the store.
+//! The cluster's Raft ticks, in a file beside the log: Raft needs them before it can read the
+//! store.
 
 use shoal_model::cluster::RaftTicks;
 use shoal_model::control::request::GetCluster;
@@ -14,7 +15,8 @@ use std::time::Duration;
 
 pub(super) const FILE_NAME: &str = "ticks";
 
-/// Timeout for fetching the settings from one manager. The ticks may have been raised because that manager is far away.
+/// Timeout for fetching the settings from one manager. The ticks may have been raised because that
+/// manager is far away.
 const ASK_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The file that stores Raft's ticks. If it is missing, the defaults apply.

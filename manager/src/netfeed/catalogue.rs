@@ -1,16 +1,18 @@
 //! All records sent to any node, and the nodes that each concerns, updated incrementally.
 //!
-//! A record belongs to topics, and a node receives the records of the topics that it follows. A changed object causes
-//! only a few records to be re-examined, however many nodes and services there are:
+//! A record belongs to topics, and a node receives the records of the topics that it follows. A
+//! changed object causes only a few records to be re-examined, however many nodes and services
+//! there are:
 //!
 //! * A node follows itself, each network that it has a lease in, and the topic for published ports.
-//! * A network, its leases, the services and endpoints in it, and the nodes that have a lease in it belong to the
-//!   network's topic.
-//! * A service with ports on every node, its endpoints, and the nodes and leases behind them belong to all nodes; and
-//!   the nodes behind them know all nodes. A node with [`FULL_MESH_LABEL`] counts as one of those.
+//! * A network, its leases, the services and endpoints in it, and the nodes that have a lease in it
+//!   belong to the network's topic.
+//! * A service with ports on every node, its endpoints, and the nodes and leases behind them belong
+//!   to all nodes; and the nodes behind them know all nodes. A node with [`FULL_MESH_LABEL`] counts
+//!   as one of those.
 //! * The addresses of every daemon belong to all nodes.
-//! * A node with a proxy counts as one with [`FULL_MESH_LABEL`]. It also follows the topic of routes and certificates,
-//!   and the networks in which it reaches tasks.
+//! * A node with a proxy counts as one with [`FULL_MESH_LABEL`]. It also follows the topic of
+//!   routes and certificates, and the networks in which it reaches tasks.
 
 use super::count::count;
 use super::ingress::{self, Targets};
@@ -33,7 +35,8 @@ pub enum Topic {
     Network(NetworkId),
     /// All nodes: ports that are published on every one of them, and the addresses of daemons.
     Ingress,
-    /// Nodes that have tasks behind such ports: any node may send them its clients, so they know every node.
+    /// Nodes that have tasks behind such ports: any node may send them its clients, so they know
+    /// every node.
     Entrances,
     /// The nodes that run a proxy. No other node gets the keys of sites.
     Proxies,
@@ -74,7 +77,8 @@ pub struct Catalogue {
     by_topic: BTreeMap<Topic, BTreeSet<NetKey>>,
     /// Networks in which a node has a lease.
     leased: BTreeMap<NodeId, BTreeSet<NetworkId>>,
-    /// How many endpoints behind published ports are on a node, and with an address in which network.
+    /// How many endpoints behind published ports are on a node, and with an address in which
+    /// network.
     ingress_nodes: BTreeMap<NodeId, usize>,
     ingress_leases: BTreeMap<(NetworkId, NodeId), usize>,
     /// The nodes that run a proxy.
@@ -143,8 +147,8 @@ impl Catalogue {
     /// Brings the records of `dirty`, and those that depend on them, in line with `state`.
     pub fn update(&mut self, state: &State, mut dirty: BTreeSet<NetKey>) -> Differences {
         let mut differences = Differences::default();
-        // Endpoints decide which nodes and leases stand behind published ports, leases decide which peers need a node's
-        // record: so each kind comes after those that it follows from.
+        // Endpoints decide which nodes and leases stand behind published ports, leases decide which
+        // peers need a node's record: so each kind comes after those that it follows from.
         for rank in 0..=2 {
             let now: Vec<NetKey> =
                 dirty.iter().filter(|key| rank_of(**key) == rank).copied().collect();
@@ -366,7 +370,8 @@ fn networks_of(endpoint: &NetEndpoint) -> impl Iterator<Item = NetworkId> + '_ {
     endpoint.endpoints.iter().map(|end| end.network_id)
 }
 
-/// The records that a change of the store concerns at first hand. `state` is the store with the change.
+/// The records that a change of the store concerns at first hand. `state` is the store with the
+/// change.
 pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
     ingress::dirty(state, change, dirty);
     match change.key {
@@ -421,7 +426,8 @@ fn dirty_tasks(state: &State, id: ServiceId, dirty: &mut BTreeSet<NetKey>) {
     dirty.extend(with_ends.map(|task| NetKey::Endpoint(EndpointId::Task(task.id))));
 }
 
-/// `None`: there is no such node. Its endpoints are then no longer a last resort, as they are while it is down.
+/// `None`: there is no such node. Its endpoints are then no longer a last resort, as they are while
+/// it is down.
 fn is_down(entity: &Option<Entity>) -> Option<bool> {
     let down = |node: &Node| node.status.state == NodeState::Down;
     match entity {

@@ -1,4 +1,5 @@
-//! The records for proxies: which nodes run one, the routes, the services behind them, and the certificates.
+//! The records for proxies: which nodes run one, the routes, the services behind them, and the
+//! certificates.
 
 use super::count::count;
 use rustls_pki_types::PrivateKeyDer;
@@ -98,9 +99,11 @@ fn in_pem(chain_der: &[Vec<u8>], key: &[u8]) -> Option<SiteCertificate> {
 pub(super) struct Targets {
     /// How many services have routes.
     services: usize,
-    /// How many challenges there are to answer. That of the access port needs proxies even without a route.
+    /// How many challenges there are to answer. That of the access port needs proxies even without
+    /// a route.
     challenges: usize,
-    /// The ports of each service that routes lead to or ask for pages, and how many routes lead to each.
+    /// The ports of each service that routes lead to or ask for pages, and how many routes lead to
+    /// each.
     served: BTreeMap<(ServiceId, u16), usize>,
     /// The services that authenticate requests, and how many routes ask each.
     asked: BTreeMap<AuthTarget, usize>,
@@ -234,7 +237,8 @@ pub(super) fn dirty_all(state: &State, dirty: &mut BTreeSet<NetKey>) {
 
 /// The records that a change of the store concerns at first hand.
 pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
-    // Traefik's labels are judged together, so those of one service may open or close the routes of any other.
+    // Traefik's labels are judged together, so those of one service may open or close the routes of
+    // any other.
     if state.concerns_labels(change) {
         dirty.extend(state.services_routed().map(|service| NetKey::Routes(service.id)));
     }

@@ -1,7 +1,9 @@
-//! The network feed: sends each node the network state that it needs, and tracks when a change is in force everywhere.
+//! The network feed: sends each node the network state that it needs, and tracks when a change is
+//! in force everywhere.
 //!
-//! The feeds run on the leader only and keep nothing durable: which version each node has applied lives in memory and
-//! dies with the term. A node whose lease is over is not waited for: it refuses by itself what it can't confirm.
+//! The feeds run on the leader only and keep nothing durable: which version each node has applied
+//! lives in memory and dies with the term. A node whose lease is over is not waited for: it refuses
+//! by itself what it can't confirm.
 //!
 //! * `records`: pure conversion of stored objects into records for nodes.
 //! * [`catalogue`]: all records with whom they concern, kept up to date change by change, pure.
@@ -46,7 +48,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// The feeds of a new term begin at about the same time as its loops, which look for them this often.
+/// The feeds of a new term begin at about the same time as its loops, which look for them this
+/// often.
 const TERM_PERIOD: Duration = Duration::from_secs(1);
 
 /// The feeds of this manager, while it leads. Clones share it.
@@ -102,15 +105,18 @@ impl NetFeeds {
         }
     }
 
-    /// The newest version that every node with a live lease has applied; zero while this manager does not lead.
+    /// The newest version that every node with a live lease has applied; zero while this manager
+    /// does not lead.
     pub fn confirmed(&self) -> Version {
         self.term().map_or(Version(0), |term| term.confirmed())
     }
 
-    /// Waits until every node with a live lease has applied `version`, the version of an entry that changed something.
+    /// Waits until every node with a live lease has applied `version`, the version of an entry that
+    /// changed something.
     ///
     /// # Errors
-    /// `deadline` has passed, with the nodes that were waited for; or this manager leads no more, with none.
+    /// `deadline` has passed, with the nodes that were waited for; or this manager leads no more,
+    /// with none.
     pub async fn wait_confirmed(
         &self,
         version: Version,
@@ -122,7 +128,8 @@ impl NetFeeds {
         }
     }
 
-    /// The tasks out of rotation that still have requests of some proxy; none while this manager does not lead.
+    /// The tasks out of rotation that still have requests of some proxy; none while this manager
+    /// does not lead.
     pub(crate) fn draining(&self) -> BTreeSet<shoal_model::TaskId> {
         self.term().map(|term| term.draining()).unwrap_or_default()
     }
@@ -132,7 +139,8 @@ impl NetFeeds {
         self.term().map(|term| term.nodes(state))
     }
 
-    /// What the proxies of all connected nodes have counted; nothing while this manager does not lead.
+    /// What the proxies of all connected nodes have counted; nothing while this manager does not
+    /// lead.
     pub fn traffic(&self) -> Traffic {
         self.term().map(|term| term.traffic()).unwrap_or_default()
     }
@@ -159,13 +167,14 @@ impl NetFeeds {
         }
     }
 
-    /// For each connected node, the peers that do not answer its probes; nothing while this manager does not lead.
+    /// For each connected node, the peers that do not answer its probes; nothing while this manager
+    /// does not lead.
     pub(crate) fn suspects(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
         self.term().map(|term| term.suspects()).unwrap_or_default()
     }
 
-    /// Requests a new WireGuard key from `node_id`, or from every node, and returns the nodes notified. `None` while
-    /// this manager does not lead.
+    /// Requests a new WireGuard key from `node_id`, or from every node, and returns the nodes
+    /// notified. `None` while this manager does not lead.
     pub fn rotate_keys(&self, node_id: Option<NodeId>) -> Option<BTreeSet<NodeId>> {
         self.term().map(|term| term.rotate_keys(node_id))
     }

@@ -20,7 +20,8 @@ use std::net::{IpAddr, SocketAddr};
 /// The longest host name that Linux takes.
 const HOSTNAME_BYTES_MAX: usize = 64;
 
-/// Whether other nodes send connections to `task`: it has addresses in networks, or ports on every node.
+/// Whether other nodes send connections to `task`: it has addresses in networks, or ports on every
+/// node.
 pub fn is_reachable(task: &Task) -> bool {
     !task.endpoints.is_empty() || task.ports.iter().any(is_ingress)
 }
@@ -60,7 +61,8 @@ fn node(state: &State, node: &Node) -> Option<NetNode> {
     let description = node.description.as_ref()?;
     let wireguard = description.wireguard.as_ref()?;
     let port = wireguard.port;
-    // The address that the node reports comes first; the one that the leader observes helps behind NAT.
+    // The address that the node reports comes first; the one that the leader observes helps behind
+    // NAT.
     let reported = description.data_path_addr.or(description.control_addr.map(|addr| addr.ip()));
     let seen = node.status.addr.parse().ok().filter(|_| description.data_path_addr.is_none());
     let mut addrs: Vec<SocketAddr> = Vec::new();
@@ -93,7 +95,8 @@ fn machine_addrs(node: &Node, description: &NodeDescription) -> BTreeSet<IpAddr>
     all.chain(node.status.addr.parse().ok()).filter(|ip| !ip.is_unspecified()).collect()
 }
 
-/// A worker's ports count only at the address that its session comes from, which is the only one that it has proved.
+/// A worker's ports count only at the address that its session comes from, which is the only one
+/// that it has proved.
 fn daemon(node: &Node) -> Option<NetDaemon> {
     let description = node.description.as_ref()?;
     let machine_addrs = machine_addrs(node, description);
@@ -184,7 +187,8 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
 /// The task's host name, if other containers are to find it by that name.
 fn hostname<'t>(state: &State, task: &'t Task, node_id: NodeId) -> Option<&'t str> {
     let name = task.spec.container.hostname.as_str();
-    // A replacement may need its peers to become ready, so the name must stop pointing at the lost node at once.
+    // A replacement may need its peers to become ready, so the name must stop pointing at the lost
+    // node at once.
     let is_replaced = task.desired > TaskState::Running && is_lost(state, node_id);
     // A worker that calls itself `api.example.com` must not get the traffic for that server.
     let may_be_forged = name.contains('.')

@@ -1,8 +1,9 @@
 //! The schedule for automatic WireGuard key rotation; pure.
 //!
-//! Time is divided into spans of the cluster's configured length, offset per node so that keys don't all change at
-//! once. A node is notified when its span ends. Nothing is persisted: a leader starts with the current span. So if the
-//! node has no feed at that moment, or the cluster has no leader, the key is kept for one more span.
+//! Time is divided into spans of the cluster's configured length, offset per node so that keys
+//! don't all change at once. A node is notified when its span ends. Nothing is persisted: a leader
+//! starts with the current span. So if the node has no feed at that moment, or the cluster has no
+//! leader, the key is kept for one more span.
 
 use shoal_model::{NodeId, Timestamp};
 use std::collections::BTreeMap;

@@ -18,18 +18,20 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that accepts no message for this long is considered gone.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Shortest time between two updates. The first change after a pause is sent at once; later ones within this period are
-/// batched.
+/// Shortest time between two updates. The first change after a pause is sent at once; later ones
+/// within this period are batched.
 const UPDATES_PERIOD_MIN: Duration = Duration::from_millis(4);
 
-/// The time between two updates while changes keep coming. Each update costs its node a transaction of nftables and a file,
-/// however few changes it has.
+/// The time between two updates while changes keep coming. Each update costs its node a transaction
+/// of nftables and a file, however few changes it has.
 const UPDATES_PERIOD_MAX: Duration = Duration::from_millis(32);
 
-/// Between these bounds, the period is the length of the burst so far divided by this. So a short burst is hardly delayed.
+/// Between these bounds, the period is the length of the burst so far divided by this. So a short
+/// burst is hardly delayed.
 const PERIODS_PER_BURST: u32 = 16;
 
-/// An update that comes this much later than it could have begins a new burst. Less may be a late timer on a busy leader.
+/// An update that comes this much later than it could have begins a new burst. Less may be a late
+/// timer on a busy leader.
 const BURST_GAP_MAX: Duration = Duration::from_millis(10);
 
 /// Bytes of changes at which a message is full, unless a single one has more.
@@ -121,8 +123,8 @@ impl Active {
         }
     }
 
-    /// Waits until there is something to send, and it may be sent. Dropping the future midway loses no wake-up, because
-    /// the wake-up is put back.
+    /// Waits until there is something to send, and it may be sent. Dropping the future midway loses
+    /// no wake-up, because the wake-up is put back.
     async fn due(&self, wake: &Notify) {
         if let Some(burst) = self.burst {
             tokio::time::sleep_until(burst.next_at).await;

@@ -137,7 +137,8 @@ impl Changed {
 }
 
 impl Feed {
-    /// The newest version that the node is up to date with. Changes that don't concern it need no acknowledgement.
+    /// The newest version that the node is up to date with. Changes that don't concern it need no
+    /// acknowledgement.
     fn in_force(&self, handed_out: Version) -> Version {
         if self.applied >= self.concerned { handed_out } else { self.applied }
     }
@@ -259,15 +260,16 @@ impl Inner {
                 let description = state.node(*node_id)?.description.as_ref()?;
                 description.wireguard.as_ref()
             };
-            // A node without an overlay has no way to other nodes' tasks that could be taken from it.
+            // A node without an overlay has no way to other nodes' tasks that could be taken from
+            // it.
             (feed.is_some() || described().is_some()).then_some((*node_id, feed))
         })
     }
 }
 
 impl FeedTerm {
-    /// Starts from the store's content, so a feed may be opened at once. Later changes arrive through a watcher that
-    /// was created earlier.
+    /// Starts from the store's content, so a feed may be opened at once. Later changes arrive
+    /// through a watcher that was created earlier.
     pub(super) fn new(store: Store, leases: Arc<dyn Leases>, cancel: CancellationToken) -> Self {
         let mut inner = Inner::default();
         inner.start_over(&store.view());
@@ -307,7 +309,8 @@ impl FeedTerm {
         }
     }
 
-    /// Processes an item together with all that have arrived since, so records are examined only once.
+    /// Processes an item together with all that have arrived since, so records are examined only
+    /// once.
     pub(super) fn take(&self, first: WatchItem, watcher: &mut Watcher) {
         let mut batches: Vec<Arc<ChangeBatch>> = Vec::new();
         let mut next = Some(first);
@@ -385,7 +388,8 @@ impl FeedTerm {
         self.progressed();
     }
 
-    /// Takes what the feed is to send next. Returns `None` if a newer feed has replaced it or the node was removed.
+    /// Takes what the feed is to send next. Returns `None` if a newer feed has replaced it or the
+    /// node was removed.
     pub(super) fn next_batch(&self, node_id: NodeId, id: u64) -> Option<FeedBatch> {
         let mut inner = self.lock();
         let inner = &mut *inner;
@@ -468,7 +472,8 @@ impl FeedTerm {
         }
     }
 
-    /// Notes in which tasks the requests of a node's proxy have yet to end, if the node was told to run a proxy.
+    /// Notes in which tasks the requests of a node's proxy have yet to end, if the node was told to
+    /// run a proxy.
     pub(super) fn drains(&self, node_id: NodeId, id: u64, tasks: BTreeSet<TaskId>) {
         let mut tasks = draining(&self.store.view(), tasks);
         let mut inner = self.lock();
@@ -480,8 +485,8 @@ impl FeedTerm {
         }
     }
 
-    /// The tasks out of rotation that still have requests of some proxy. Ask [`Self::confirmed`] first: the answer then
-    /// covers all tasks that have left rotation up to that version.
+    /// The tasks out of rotation that still have requests of some proxy. Ask [`Self::confirmed`]
+    /// first: the answer then covers all tasks that have left rotation up to that version.
     pub(crate) fn draining(&self) -> BTreeSet<TaskId> {
         let state = self.store.view();
         let is_up = |id: &NodeId| state.node(*id).is_some_and(|node| !node.is_down());
@@ -514,8 +519,8 @@ impl FeedTerm {
         self.progress.subscribe()
     }
 
-    /// Waits after a look at all feeds. Each node's acknowledgement calls for such a look, so in a large cluster many
-    /// must share one.
+    /// Waits after a look at all feeds. Each node's acknowledgement calls for such a look, so in a
+    /// large cluster many must share one.
     pub(crate) async fn pace(&self) {
         let millis = self.store.view().nodes_len() / NODES_PER_MILLISECOND;
         if millis > 0 {

@@ -36,7 +36,8 @@ pub(super) struct NodeTraffic {
 }
 
 impl NodeTraffic {
-    /// A proxy forgets a task that leaves rotation. Its last counts stay here for as long as it `exists`.
+    /// A proxy forgets a task that leaves rotation. Its last counts stay here for as long as it
+    /// `exists`.
     pub(super) fn after(
         last: Option<Self>,
         mut report: ProxyReport,
@@ -62,7 +63,8 @@ impl NodeTraffic {
         failures.collect()
     }
 
-    /// A node looks once in each period and reports only changes, so silence means that no request came.
+    /// A node looks once in each period and reports only changes, so silence means that no request
+    /// came.
     fn recent(&self, key: &RouteKey, requests: u64, now: Instant) -> u64 {
         let earlier = self.earlier.as_ref().filter(|_| now < self.at + 2 * REPORT_PERIOD);
         earlier.map_or(0, |earlier| {

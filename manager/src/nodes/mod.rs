@@ -1,7 +1,8 @@
 //! Where the nodes are, for those who ask them something through [`shoal_transport::query::Nodes`].
 //!
-//! Address, key and state come from this manager's own copy of the store. That needs no quorum: a full disk may be the
-//! reason why there is none, and the user must still be able to find and free it.
+//! Address, key and state come from this manager's own copy of the store. That needs no quorum: a
+//! full disk may be the reason why there is none, and the user must still be able to find and free
+//! it.
 
 use shoal_model::images::ImagePeer;
 use shoal_model::rpc::{ErrorCode, RpcError};

@@ -26,8 +26,9 @@ impl RoleManager {
         stream.reply(&self.raft_join(caller, &request).await).await
     }
 
-    /// Gives `caller` its place in Raft: the id that it keeps until it is demoted. The membership follows as soon as
-    /// the node answers there. Only the leader can; others answer [`ErrorCode::NotLeader`].
+    /// Gives `caller` its place in Raft: the id that it keeps until it is demoted. The membership
+    /// follows as soon as the node answers there. Only the leader can; others answer
+    /// [`ErrorCode::NotLeader`].
     ///
     /// # Errors
     /// The caller is not meant to be a manager, or the change could not be written.

@@ -1,10 +1,12 @@
 //! Moves nodes between worker and manager, in an order that never loses quorum.
 //!
-//! Promotion: the requested role is in the node's spec; the node learns it on its session and renews its certificate;
-//! with the new role it asks to join Raft ([`RoleManager::raft_join`]); the leader makes it a learner, then a voter.
-//! Demotion: out of Raft first (a leader hands over before), then the worker's certificate.
-//! Healing: a manager that has lost its log gets a new Raft id (`rejoin`); its old member is removed, and then the new one
-//! is added as in a promotion. Every pass reads the store and the membership again and does the next step for each node: nothing is remembered between passes.
+//! Promotion: the requested role is in the node's spec; the node learns it on its session and
+//! renews its certificate; with the new role it asks to join Raft ([`RoleManager::raft_join`]); the
+//! leader makes it a learner, then a voter. Demotion: out of Raft first (a leader hands over
+//! before), then the worker's certificate. Healing: a manager that has lost its log gets a new Raft
+//! id (`rejoin`); its old member is removed, and then the new one is added as in a promotion. Every
+//! pass reads the store and the membership again and does the next step for each node: nothing is
+//! remembered between passes.
 
 mod join;
 mod rejoin;
@@ -63,7 +65,8 @@ enum Step {
     HandOver,
     /// Removes the node from Raft.
     Remove { raft_id: RaftNodeId, node_id: NodeId },
-    /// The node has left Raft. Once the store records that, the node may get a worker's certificate.
+    /// The node has left Raft. Once the store records that, the node may get a worker's
+    /// certificate.
     Forget { node_id: NodeId, role: NodeRole },
     /// The node has to leave Raft, but the remaining members would have no quorum.
     Wait { node_id: NodeId, reason: String },
@@ -200,8 +203,8 @@ impl Reconciler for RoleLoop {
     }
 }
 
-/// The next steps, computed from the store and the membership alone. One removal at a time: the next is judged from the
-/// membership that it leaves.
+/// The next steps, computed from the store and the membership alone. One removal at a time: the
+/// next is judged from the membership that it leaves.
 fn steps(state: &State, members: &[Member], own: NodeId) -> Vec<Step> {
     let mut steps: Vec<_> =
         state.nodes_in_raft().filter_map(|node| joining_step(node, members)).collect();
@@ -216,7 +219,8 @@ fn joining_step(node: &Node, members: &[Member]) -> Option<Step> {
         return None;
     }
     let raft_id = node.manager.as_ref()?.raft_id;
-    // While the old member counts for the quorum, a new voter would raise the quorum and add nothing to it.
+    // While the old member counts for the quorum, a new voter would raise the quorum and add
+    // nothing to it.
     if members.iter().any(|member| is_replaced(member, node)) {
         return None;
     }
@@ -233,7 +237,8 @@ fn joining_step(node: &Node, members: &[Member]) -> Option<Step> {
 fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> {
     let wanted =
         |id: NodeId| state.node(id).is_some_and(|node| node.spec.role == NodeRole::Manager);
-    // A replaced member goes first, because a demotion may be waiting for the quorum that its successor brings.
+    // A replaced member goes first, because a demotion may be waiting for the quorum that its
+    // successor brings.
     let replaced = members
         .iter()
         .find(|member| state.node(member.node_id).is_some_and(|node| is_replaced(member, node)));

@@ -1,7 +1,7 @@
 //! A manager whose log is damaged or gone asks for a new Raft id.
 //!
-//! The leader only writes the new id into the node. The role manager's passes then remove the old member and add the new
-//! one, so another leader can go on from any step.
+//! The leader only writes the new id into the node. The role manager's passes then remove the old
+//! member and add the new one, so another leader can go on from any step.
 
 use super::RoleManager;
 use shoal_model::command::{Object, StoreAction};
@@ -14,7 +14,8 @@ use shoal_store::consensus::Member;
 use shoal_transport::{RpcStream, StreamError};
 use std::time::Duration;
 
-/// A node gets at most so many new logs within [`REPLACEMENTS_PERIOD`]. A disk that needs more needs a person.
+/// A node gets at most so many new logs within [`REPLACEMENTS_PERIOD`]. A disk that needs more
+/// needs a person.
 const REPLACEMENTS_MAX: usize = 3;
 const REPLACEMENTS_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
@@ -50,7 +51,8 @@ impl RoleManager {
     }
 }
 
-/// The writes that give `caller` a new id in place of `old`. There are none if it no longer has that id.
+/// The writes that give `caller` a new id in place of `old`. There are none if it no longer has
+/// that id.
 pub(super) fn replacement(
     state: &State,
     members: &[Member],
@@ -78,7 +80,8 @@ pub(super) fn replacement(
         return Err(Failure::precondition(format!("`{other}` gets a new log first")));
     }
     let mut node = Node::clone(stored);
-    // An id that never had a vote is left over from an interrupted join, and says nothing about the disk.
+    // An id that never had a vote is left over from an interrupted join, and says nothing about the
+    // disk.
     if votes(stored, members) {
         node.logs_replaced_at.retain(|at| now.since(*at) < REPLACEMENTS_PERIOD);
         if node.logs_replaced_at.len() >= REPLACEMENTS_MAX {

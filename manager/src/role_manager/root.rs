@@ -1,5 +1,6 @@
-//! The steps of a rotation of the root certificate: all nodes trust the next root, then it signs, then the former one
-//! is dropped. A node that is down holds the rotation at a step from which it can still return.
+//! The steps of a rotation of the root certificate: all nodes trust the next root, then it signs,
+//! then the former one is dropped. A node that is down holds the rotation at a step from which it
+//! can still return.
 
 use shoal_model::Cluster;
 use shoal_model::cluster::RootRotation;

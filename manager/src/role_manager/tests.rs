@@ -20,7 +20,8 @@ use std::time::Duration;
 const ADDR: SocketAddr =
     SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 2377));
 
-/// Nodes 1, 2…: one letter per node for the wish (`m` or `w`), upper case if it has a place in Raft.
+/// Nodes 1, 2…: one letter per node for the wish (`m` or `w`), upper case if it has a place in
+/// Raft.
 fn state(nodes: &str) -> State {
     let actions = nodes
         .chars()

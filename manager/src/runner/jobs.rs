@@ -6,7 +6,8 @@ use shoal_spawn::AbortOnDropHandle;
 use std::collections::BTreeMap;
 use std::task::Poll;
 
-/// Running jobs, at most one for each key. Dropping the set aborts them, so no job outlives its loop or its term.
+/// Running jobs, at most one for each key. Dropping the set aborts them, so no job outlives its
+/// loop or its term.
 pub(crate) struct Jobs<K, T>(BTreeMap<K, AbortOnDropHandle<T>>);
 
 impl<K, T> Default for Jobs<K, T> {
@@ -35,7 +36,8 @@ impl<K: Copy + Ord, T: Send + 'static> Jobs<K, T> {
         self.0.len()
     }
 
-    /// Waits until a job has ended, and returns its key and its result. Cancelling the wait loses no result.
+    /// Waits until a job has ended, and returns its key and its result. Cancelling the wait loses
+    /// no result.
     pub(crate) async fn next_ended(&mut self) -> (K, T) {
         loop {
             let (key, ended) = std::future::poll_fn(|waker| {

@@ -24,13 +24,14 @@ const CHANGES_IN_LONG_PASS: usize = 200;
 /// Wait after a proposal that could not be made (no leader, no quorum) before the next try.
 const RETRY_PERIOD: Duration = Duration::from_millis(100);
 
-/// After this many refused plans in a row, actions are proposed one by one, so that one bad action does not hold up the
-/// others.
+/// After this many refused plans in a row, actions are proposed one by one, so that one bad action
+/// does not hold up the others.
 const REFUSED_BATCHES_MAX: u32 = 3;
 
 /// A control loop's decisions. No method but [`Self::wakeup`] waits for anything.
 ///
-/// A loop with slow work starts it from [`Self::plan`] as [`super::Jobs`], and takes the results in [`Self::wakeup`].
+/// A loop with slow work starts it from [`Self::plan`] as [`super::Jobs`], and takes the results in
+/// [`Self::wakeup`].
 pub(crate) trait Reconciler: Send + 'static {
     /// The loop's name in log lines.
     const NAME: &'static str;
@@ -43,18 +44,21 @@ pub(crate) trait Reconciler: Send + 'static {
         None
     }
 
-    /// Returns when something outside the store calls for a pass, such as a node's report or the end of a job. The view
-    /// of that pass is taken afterwards, so it holds all that the job has written. The wait may be cancelled at any time.
+    /// Returns when something outside the store calls for a pass, such as a node's report or the
+    /// end of a job. The view of that pass is taken afterwards, so it holds all that the job has
+    /// written. The wait may be cancelled at any time.
     fn wakeup(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
 
-    /// Whether the change can't matter to this loop. Such a change is not noted, and causes no pass.
+    /// Whether the change can't matter to this loop. Such a change is not noted, and causes no
+    /// pass.
     fn ignores(&self, _change: &Change, _state: &State) -> bool {
         false
     }
 
-    /// Makes the next pass a full one, which looks at everything: at the start, after missed changes, and periodically.
+    /// Makes the next pass a full one, which looks at everything: at the start, after missed
+    /// changes, and periodically.
     fn reset(&mut self, state: &State);
 
     /// Records that one object changed. `state` is at least as new as the change.
@@ -142,8 +146,8 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
     }
 }
 
-/// Commits an empty entry. Earlier proposals have then taken effect or never will, so the next plan does not duplicate
-/// them. Returns false if this manager has stopped.
+/// Commits an empty entry. Earlier proposals have then taken effect or never will, so the next plan
+/// does not duplicate them. Returns false if this manager has stopped.
 async fn settle(context: &Context) -> bool {
     loop {
         match context.consensus.propose(Vec::new()).await {
@@ -165,8 +169,8 @@ struct News {
     has_missed: bool,
 }
 
-/// Waits for a change that matters, for the loop's wakeup or for `timer`, and notes all changes that are in the queue.
-/// Returns `None` if the store is gone.
+/// Waits for a change that matters, for the loop's wakeup or for `timer`, and notes all changes
+/// that are in the queue. Returns `None` if the store is gone.
 async fn wait<R: Reconciler>(
     context: &Context,
     watcher: &mut Watcher,

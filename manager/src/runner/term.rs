@@ -4,10 +4,11 @@ use crate::context::Context;
 use futures_util::future::BoxFuture;
 use shoal_store::consensus::Leadership;
 
-/// Calls `lead` for each term in which this manager leads, until `context` is cancelled or the manager stops.
+/// Calls `lead` for each term in which this manager leads, until `context` is cancelled or the
+/// manager stops.
 ///
-/// `lead` gets a context that is cancelled when the term ends, and must then return soon. The work of one term has
-/// always returned before that of the next begins.
+/// `lead` gets a context that is cancelled when the term ends, and must then return soon. The work
+/// of one term has always returned before that of the next begins.
 pub(crate) async fn while_leading(
     context: &Context,
     mut lead: impl FnMut(Context) -> BoxFuture<'static, ()>,
@@ -30,7 +31,8 @@ pub(crate) async fn while_leading(
             term.cancel();
             changed
         };
-        // The end comes first, so that work does not take another step in a term that is known to be over.
+        // The end comes first, so that work does not take another step in a term that is known to
+        // be over.
         let (changed, ()) = futures_util::future::join(end_of_term, work).await;
         if !matches!(changed, Some(Ok(()))) {
             return;

@@ -24,7 +24,8 @@ impl State {
         self.network_by_name(INGRESS_NETWORK).or_else(renamed)
     }
 
-    /// The services that name a network or have a virtual address in it, those that are being removed too.
+    /// The services that name a network or have a virtual address in it, those that are being
+    /// removed too.
     pub fn services_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<Service>> {
         self.indexes
             .services_by_network
@@ -124,7 +125,8 @@ impl State {
             .map(|((_, address), service)| (*address, *service))
     }
 
-    /// The virtual addresses of a network as stretches (first, last) that don't touch, lowest first.
+    /// The virtual addresses of a network as stretches (first, last) that don't touch, lowest
+    /// first.
     pub fn vip_stretches(&self, network: NetworkId) -> impl Iterator<Item = (u32, u32)> {
         self.indexes.vip_stretches.of(network)
     }
@@ -134,8 +136,8 @@ impl State {
         self.indexes.mesh.get(&address).copied()
     }
 
-    /// The networks that a task must have an address in; `None`: the built-in network of published ports is needed and
-    /// not there yet.
+    /// The networks that a task must have an address in; `None`: the built-in network of published
+    /// ports is needed and not there yet.
     pub fn networks_of(&self, task: &Task) -> Option<Vec<NetworkAttachment>> {
         if !task.needs_network() {
             return Some(Vec::new());
@@ -150,8 +152,8 @@ impl State {
         Some(networks)
     }
 
-    /// Whether a task's published ports would have no IPv6 in its own networks. One that is in internal networks only
-    /// has to do without: an address in another network would be a way out.
+    /// Whether a task's published ports would have no IPv6 in its own networks. One that is in
+    /// internal networks only has to do without: an address in another network would be a way out.
     fn is_published_beside(&self, task: &Task) -> bool {
         let networks = || {
             let own = task.spec.networks.iter();

@@ -46,7 +46,8 @@ impl Transaction<'_> {
             Ok(Some(container)) => {
                 task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
             }
-            // The task fails. If the entry were rejected instead, the scheduler would propose it for ever.
+            // The task fails. If the entry were rejected instead, the scheduler would propose it
+            // for ever.
             Err(err) => {
                 let state = TaskState::Rejected;
                 let err = err.to_string();
@@ -98,7 +99,8 @@ impl Transaction<'_> {
             }
             let existing = self.state.volume_by_name(node_id, name);
             let (id, must_exist) = match existing {
-                // A node can make a shared volume again from a mount that describes it. A bare name would give an empty one.
+                // A node can make a shared volume again from a mount that describes it. A bare name
+                // would give an empty one.
                 Some(volume) if volume.is_shared() => {
                     let mount = task.spec.mount_of(name);
                     (
@@ -147,7 +149,8 @@ impl Transaction<'_> {
         }
         let plugins = self.state.node(node_id).map_or(&[][..], |node| node.volume_plugins());
         let mut volume = Volume::for_task(id, name, node_id, &task.spec, plugins);
-        // An external volume is not the stack's only because one of its tasks was the first to mount it.
+        // An external volume is not the stack's only because one of its tasks was the first to
+        // mount it.
         if task.stack().is_some_and(|stack| is_named_after(name, stack)) {
             volume.stack = task.stack.clone();
         }

@@ -6,7 +6,8 @@ use shoal_model::{NodeSpec, ServiceSpec};
 /// Maximum bytes of one encoded command: 4 MiB.
 pub const COMMAND_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum bytes of one encoded service spec: 1 MiB, as the log entry of a task carries a copy of it.
+/// Maximum bytes of one encoded service spec: 1 MiB, as the log entry of a task carries a copy of
+/// it.
 pub const SERVICE_SPEC_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum bytes of one encoded node spec.

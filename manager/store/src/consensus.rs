@@ -1,7 +1,8 @@
-//! The seam between manager logic and Raft: propose facts, wait for linearizable reads, follow leadership, change members.
+//! The seam between manager logic and Raft: propose facts, wait for linearizable reads, follow
+//! leadership, change members.
 //!
-//! `shoal_raft::RaftHandle` is the real implementation. Nothing here knows which Raft library stands behind it, and
-//! nothing here asks the machine for the time: the clock is injected.
+//! `shoal_raft::RaftHandle` is the real implementation. Nothing here knows which Raft library
+//! stands behind it, and nothing here asks the machine for the time: the clock is injected.
 
 use async_trait::async_trait;
 use shoal_model::command::{Rejection, StoreAction};
@@ -17,7 +18,8 @@ pub trait WallClock: Send + Sync + 'static {
     /// The time now.
     fn now(&self) -> Timestamp;
 
-    /// The time that is known to have passed while the monotonic clock stood still. Only a simulation can know of any.
+    /// The time that is known to have passed while the monotonic clock stood still. Only a
+    /// simulation can know of any.
     fn skipped(&self) -> std::time::Duration {
         std::time::Duration::ZERO
     }
@@ -36,7 +38,8 @@ pub enum Leadership {
         /// The leader, if one is known.
         leader: Option<ManagerPeer>,
     },
-    /// This manager has left its role for good: it was shut down, removed, or met an error it can't go on from.
+    /// This manager has left its role for good: it was shut down, removed, or met an error it can't
+    /// go on from.
     Stopped {
         /// Why, in words for the user.
         reason: String,
@@ -64,8 +67,8 @@ pub struct Member {
     pub voter: bool,
     /// Whether this manager considers the member the leader.
     pub leader: bool,
-    /// Responds to the leader. Only the leader has this information; other managers report only on themselves and the
-    /// leader.
+    /// Responds to the leader. Only the leader has this information; other managers report only on
+    /// themselves and the leader.
     pub reachable: bool,
 }
 
@@ -112,7 +115,8 @@ pub enum ProposeError {
         /// Why it stopped.
         reason: String,
     },
-    /// The entry went out, and whether it will be committed can't be known here: read before trying again.
+    /// The entry went out, and whether it will be committed can't be known here: read before trying
+    /// again.
     #[error("the outcome of the change is unknown: {reason}")]
     Unknown {
         /// What interrupted the proposal.
@@ -121,8 +125,8 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// The same call may succeed later, or on another manager. [`Self::Unknown`] is not among them: it may have
-    /// succeeded already.
+    /// The same call may succeed later, or on another manager. [`Self::Unknown`] is not among them:
+    /// it may have succeeded already.
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::NotLeader { .. } | Self::NoQuorum { .. } => true,
@@ -147,7 +151,8 @@ fn leader_text(leader: &Option<ManagerPeer>) -> String {
 /// Agreement between managers.
 #[async_trait]
 pub trait Consensus: Send + Sync + 'static {
-    /// Commits `actions` as one entry, stamped with the injected wall clock, and answers once it is applied here.
+    /// Commits `actions` as one entry, stamped with the injected wall clock, and answers once it is
+    /// applied here.
     ///
     /// # Errors
     /// See [`ProposeError`]; all but [`ProposeError::Unknown`] mean that nothing changed.
@@ -174,25 +179,28 @@ pub trait Consensus: Send + Sync + 'static {
     /// Watches the leadership. The first value is available at once.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
-    /// How long ago this manager last took a heartbeat or entries from a leader. `None` if it never has.
+    /// How long ago this manager last took a heartbeat or entries from a leader. `None` if it never
+    /// has.
     fn leader_silence(&self) -> Option<std::time::Duration> {
         None
     }
 
-    /// How long ago this leader sent the newest message that a majority has answered. No other manager was elected
-    /// before then. `None` if it does not lead, or has had no such answer.
+    /// How long ago this leader sent the newest message that a majority has answered. No other
+    /// manager was elected before then. `None` if it does not lead, or has had no such answer.
     fn majority_silence(&self) -> Option<std::time::Duration> {
         self.leadership().borrow().is_leader().then_some(std::time::Duration::ZERO)
     }
 
-    /// Makes a node a member: first it catches up without a vote, then it votes. A member that is known with another
-    /// address or key gets the new one.
+    /// Makes a node a member: first it catches up without a vote, then it votes. A member that is
+    /// known with another address or key gets the new one.
     ///
     /// # Errors
-    /// [`ProposeError::Membership`] when it can't be reached or an id is used by another node; the rest as `propose`.
+    /// [`ProposeError::Membership`] when it can't be reached or an id is used by another node; the
+    /// rest as `propose`.
     async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError>;
 
-    /// Takes a member out. Refused when the remaining members would have no quorum of reachable managers.
+    /// Takes a member out. Refused when the remaining members would have no quorum of reachable
+    /// managers.
     ///
     /// # Errors
     /// [`ProposeError::Membership`] with the reason; the rest as `propose`.
@@ -201,7 +209,8 @@ pub trait Consensus: Send + Sync + 'static {
     /// All members, in order of their Raft ids.
     fn members(&self) -> Vec<Member>;
 
-    /// Hands leadership to `to`, or to the member that is furthest along, and waits until this manager leads no more.
+    /// Hands leadership to `to`, or to the member that is furthest along, and waits until this
+    /// manager leads no more.
     ///
     /// # Errors
     /// [`ProposeError::Membership`] when there is no successor; [`ProposeError::NotLeader`].

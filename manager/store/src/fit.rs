@@ -1,5 +1,6 @@
-//! The rules of placement, checked against the store. Every filter of the scheduler has its counterpart here,
-//! except membership of the mesh: a node never loses that, so no plan can be stale about it.
+//! The rules of placement, checked against the store. Every filter of the scheduler has its
+//! counterpart here, except membership of the mesh: a node never loses that, so no plan can be
+//! stale about it.
 
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
@@ -49,7 +50,8 @@ pub enum Misfit {
     OutsideOfMesh,
 }
 
-/// The task that will stop before `task` starts. It does not count against the limit per node for `task`.
+/// The task that will stop before `task` starts. It does not count against the limit per node for
+/// `task`.
 pub fn predecessor<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
     let service = state.service(task.service_id)?;
     if task.desired != TaskState::Ready || service.starts_first() {
@@ -96,7 +98,8 @@ pub fn check_fit(
     check_homes(state, task, node_id)
 }
 
-/// Checks the rules of `--near` and `--apart`. They never keep a task from the one node on which it can run.
+/// Checks the rules of `--near` and `--apart`. They never keep a task from the one node on which it
+/// can run.
 pub fn check_affinities(
     state: &State,
     task: &Task,
@@ -121,8 +124,8 @@ pub fn check_affinities(
     rules.try_for_each(|rule| check_relation(state, rule, node, without))
 }
 
-/// Whether tasks that are near `service` run in the place of `node`, and depend on `task` coming there. An older task of
-/// the service is of no use to them, because the update replaces that too.
+/// Whether tasks that are near `service` run in the place of `node`, and depend on `task` coming
+/// there. An older task of the service is of no use to them, because the update replaces that too.
 pub fn is_followed(state: &State, service: &Service, task: &Task, node: &Node) -> bool {
     let is_peer = |it: &Task| it.slot != task.slot && it.spec_version == task.spec_version;
     state.relations_to(service, AffinityKind::Near).iter().any(|relation| {
@@ -131,7 +134,8 @@ pub fn is_followed(state: &State, service: &Service, task: &Task, node: &Node) -
     })
 }
 
-/// Whether a task of the service that `counts` stays in the place of `node`, as the relation sees places.
+/// Whether a task of the service that `counts` stays in the place of `node`, as the relation sees
+/// places.
 fn has_task(
     state: &State,
     service_id: ServiceId,
@@ -180,7 +184,8 @@ pub fn check_room(
     check_properties(task, node)
 }
 
-/// A node that is short of disk takes only the tasks whose data it has, or whose predecessor it ran.
+/// A node that is short of disk takes only the tasks whose data it has, or whose predecessor it
+/// ran.
 fn check_disk(state: &State, task: &Task, node: &Node) -> Result<(), Misfit> {
     let Some(shortage) = node.disk_shortage() else { return Ok(()) };
     let is_here = |name| state.volume_by_name(node.id, name).is_some();
@@ -232,7 +237,8 @@ fn check_generic_resources(
     Ok(())
 }
 
-/// The named units that a task gets on a node where it fits: those that it names, and the first that no other task holds.
+/// The named units that a task gets on a node where it fits: those that it names, and the first
+/// that no other task holds.
 pub(crate) fn named_resources(state: &State, task: &Task, node: &Node) -> Vec<(String, String)> {
     let named = task.spec.generic_resources.keys().filter_map(|key| key.split_once('='));
     let named: Vec<_> = named.map(|(kind, name)| (kind.to_owned(), name.to_owned())).collect();
@@ -274,7 +280,8 @@ fn check_ports(
     Ok(())
 }
 
-/// A slot runs only where its volumes are. Slot 0 is a global service's: there each node has its own.
+/// A slot runs only where its volumes are. Slot 0 is a global service's: there each node has its
+/// own.
 fn check_homes(state: &State, task: &Task, node_id: NodeId) -> Result<(), Misfit> {
     if task.slot == 0 {
         return Ok(());

@@ -21,7 +21,8 @@ pub struct ChangeBatch {
     pub version: Version,
     /// When the leader proposed its last command.
     pub time: Timestamp,
-    /// The changes of each command, in order. An object that several commands changed appears several times.
+    /// The changes of each command, in order. An object that several commands changed appears
+    /// several times.
     pub changes: Vec<Change>,
 }
 
@@ -77,17 +78,20 @@ impl Store {
         Arc::clone(&self.newest())
     }
 
-    /// Whether a node or service that has the version `stored` had the same spec at the version that a user has `read`.
+    /// Whether a node or service that has the version `stored` had the same spec at the version
+    /// that a user has `read`.
     pub fn same_spec(&self, key: ObjectKey, read: Version, stored: Version) -> bool {
         self.specs().same_spec(key, read, stored)
     }
 
-    /// The watched objects that were removed after `position`. `None` if this manager no longer knows them all.
+    /// The watched objects that were removed after `position`. `None` if this manager no longer
+    /// knows them all.
     pub fn removed_after(&self, position: Version) -> Option<Vec<Subject>> {
         self.removals().after(position)
     }
 
-    /// Follows changes from now on. Take a [`Store::view`] after this call: together they miss nothing.
+    /// Follows changes from now on. Take a [`Store::view`] after this call: together they miss
+    /// nothing.
     pub fn watch(&self) -> Watcher {
         Watcher { receiver: self.shared.watchers.subscribe() }
     }
@@ -101,8 +105,8 @@ impl Store {
         outcome
     }
 
-    /// Begins to apply entries in a row. Readers see none of them before [`Batch::publish`], and then all: replies to
-    /// their proposers must wait until then.
+    /// Begins to apply entries in a row. Readers see none of them before [`Batch::publish`], and
+    /// then all: replies to their proposers must wait until then.
     pub fn batch(&self) -> Batch<'_> {
         let writer = self.lock();
         Batch {
@@ -124,7 +128,8 @@ impl Store {
 
     fn replace(&self, state: State) {
         let old = std::mem::replace(&mut *self.newest(), Arc::new(state));
-        // The old state is dropped after the lock is released, because freeing a whole state takes long.
+        // The old state is dropped after the lock is released, because freeing a whole state takes
+        // long.
         drop(old);
     }
 
@@ -170,7 +175,8 @@ impl Batch<'_> {
         outcomes
     }
 
-    /// All changes of one entry are one batch, so a watcher that has seen its version has seen all of it.
+    /// All changes of one entry are one batch, so a watcher that has seen its version has seen all
+    /// of it.
     fn note(&mut self, index: u64, time: Timestamp, changes: Vec<Change>) {
         if !changes.is_empty() {
             self.changed.push(ChangeBatch { version: Version(index), time, changes });

@@ -1,4 +1,5 @@
-//! The images that services name, indexed so that a question about one image does not read all services.
+//! The images that services name, indexed so that a question about one image does not read all
+//! services.
 
 use super::indexes::{ImageKey, Indexes};
 use super::state::State;

@@ -30,8 +30,8 @@ impl NodeUsage {
         Resources { nano_cpus: saturate(self.nano_cpus), memory_bytes: saturate(self.memory_bytes) }
     }
 
-    /// Whether `more` fits beside the reservations on a machine that has `total`. A resource that is not requested
-    /// always fits.
+    /// Whether `more` fits beside the reservations on a machine that has `total`. A resource that
+    /// is not requested always fits.
     pub fn leaves_room(&self, total: Resources, more: Resources) -> bool {
         let fits = |used: i128, more: i64, total: i64| {
             more <= 0 || used + i128::from(more) <= i128::from(total)
@@ -59,7 +59,8 @@ fn saturate(value: i128) -> i64 {
     i64::try_from(value).unwrap_or(if value < 0 { i64::MIN } else { i64::MAX })
 }
 
-/// All indexes but those of names. Equal to [`Indexes::default`] fed with every object, which an invariant checks.
+/// All indexes but those of names. Equal to [`Indexes::default`] fed with every object, which an
+/// invariant checks.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Indexes {
     /// All tasks but the one-off ones, so that nothing takes those for replicas.
@@ -126,8 +127,8 @@ pub(crate) struct Indexes {
 /// The digest in the name of an image, if there is one, and the full name.
 pub(crate) type ImageKey = (Option<Digest>, String);
 
-/// The routes of Traefik's labels. They are computed when somebody first asks, and whatever changes one of their inputs
-/// replaces this with an empty one.
+/// The routes of Traefik's labels. They are computed when somebody first asks, and whatever changes
+/// one of their inputs replaces this with an empty one.
 #[derive(Clone, Default)]
 pub(crate) struct LazyTranslation(pub(crate) Arc<OnceLock<Translation>>);
 

@@ -1,7 +1,8 @@
 //! Rules about addresses and ports that several kinds of objects share.
 //!
-//! An address of a network has one holder: a task or a container, within a block that its node has leased, or a
-//! service, outside of all blocks. Planners read a view that may be stale; the final decision is made here.
+//! An address of a network has one holder: a task or a container, within a block that its node has
+//! leased, or a service, outside of all blocks. Planners read a view that may be stale; the final
+//! decision is made here.
 
 use super::state::State;
 use super::tasks::holds_node;
@@ -79,7 +80,8 @@ pub(crate) fn check_endpoint(
     }
 }
 
-/// Addresses of a network that no task, container or service gets: its own, its gateway's, the last one.
+/// Addresses of a network that no task, container or service gets: its own, its gateway's, the last
+/// one.
 pub fn is_reserved(network: &Network, address: Ipv4Addr) -> bool {
     let subnets = &network.subnets;
     let of_gateway =
@@ -90,7 +92,8 @@ pub fn is_reserved(network: &Network, address: Ipv4Addr) -> bool {
         || of_gateway
 }
 
-/// Whether two services can't both publish these: a port on every node meets any other use of that port.
+/// Whether two services can't both publish these: a port on every node meets any other use of that
+/// port.
 pub fn clash(ours: &PortConfig, theirs: &PortConfig) -> bool {
     let same_port = ours.published != 0
         && (ours.protocol, ours.published) == (theirs.protocol, theirs.published);

@@ -6,7 +6,8 @@ use shoal_model::network::WireGuardDescription;
 use shoal_model::{Node, NodeDescription, NodeId, NodeRole, Timestamp};
 use std::time::Duration;
 
-/// For this long after its join, a node may be the machine of another node that was reinstalled or has left.
+/// For this long after its join, a node may be the machine of another node that was reinstalled or
+/// has left.
 const NEWCOMER_FOR: Duration = Duration::from_secs(300);
 
 /// Shorter host names, such as `db`, would too often be the beginning of an id by chance.
@@ -20,10 +21,12 @@ pub fn role_now(node: &Node) -> NodeRole {
     }
 }
 
-/// The other node that keeps `node`, whose session comes from `addr`, from taking the host name `name`.
+/// The other node that keeps `node`, whose session comes from `addr`, from taking the host name
+/// `name`.
 ///
-/// A node keeps the name that it has. A node that has just joined may also take the name of one that is down and was
-/// last seen at the same address: that needs a join token and the address, and a stolen worker has neither.
+/// A node keeps the name that it has. A node that has just joined may also take the name of one
+/// that is down and was last seen at the same address: that needs a join token and the address, and
+/// a stolen worker has neither.
 pub fn name_holder<'a>(
     state: &'a State,
     node: &Node,
@@ -41,7 +44,8 @@ pub fn name_holder<'a>(
     }
     let is_new = node.description.is_none() || now.since(node.meta.created_at) < NEWCOMER_FOR;
     let is_replaced = |other: &Node| is_new && other.is_down() && other.status.addr == addr;
-    // Commands look for a name before the beginning of an id, so such a name would catch what is meant for that node.
+    // Commands look for a name before the beginning of an id, so such a name would catch what is
+    // meant for that node.
     let ids = bits_with_prefix(name).filter(|_| name.len() >= ID_PREFIX_CHARS_MIN);
     let ids = ids.map(|bits| NodeId::from_bits(*bits.start())..=NodeId::from_bits(*bits.end()));
     let begun = ids.into_iter().flat_map(|ids| state.nodes_within(ids));
@@ -52,9 +56,11 @@ pub fn name_holder<'a>(
     holders.chain(begun).map(|other| &**other).find(|other| other.id != node.id)
 }
 
-/// The other node that keeps `node` from having the WireGuard key `key`, as its current or its next one.
+/// The other node that keeps `node` from having the WireGuard key `key`, as its current or its next
+/// one.
 ///
-/// A node keeps the key that it has in use. It also keeps its next key, unless another node has that in use.
+/// A node keeps the key that it has in use. It also keeps its next key, unless another node has
+/// that in use.
 pub fn key_holder<'a>(state: &'a State, node: &Node, key: [u8; 32]) -> Option<&'a Node> {
     let uses = |node: &Node| wireguard(node).is_some_and(|keys| keys.public_key == key);
     let will_use = |node: &Node| wireguard(node).is_some_and(|keys| keys.next_key == Some(key));

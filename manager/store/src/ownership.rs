@@ -1,6 +1,8 @@
-//! Records the stack of each service, task, network, secret and volume: when it is created, and once at the upgrade.
+//! Records the stack of each service, task, network, secret and volume: when it is created, and
+//! once at the upgrade.
 //!
-//! No update changes a record. That is why a check of who may touch an object can't be outdated by a later write.
+//! No update changes a record. That is why a check of who may touch an object can't be outdated by
+//! a later write.
 
 use super::change::Entity;
 use super::state::State;
@@ -9,7 +11,8 @@ use shoal_model::{RecordedStack, Volume, is_named_after};
 use std::sync::Arc;
 
 impl Entity {
-    /// The stack of the object. `None` if it has none, and for all kinds that belong to the whole cluster.
+    /// The stack of the object. `None` if it has none, and for all kinds that belong to the whole
+    /// cluster.
     pub fn stack(&self) -> Option<&str> {
         match self {
             Self::Service(service) => service.stack(),
@@ -55,7 +58,8 @@ impl Entity {
 }
 
 impl State {
-    /// Gives an object that is about to be written the record that it has in the store, or else its first one.
+    /// Gives an object that is about to be written the record that it has in the store, or else its
+    /// first one.
     pub(crate) fn keep_stack(&self, entity: &mut Entity) {
         if entity.record().is_none() {
             return;
@@ -68,8 +72,8 @@ impl State {
         entity.set_record(record);
     }
 
-    /// Records the stacks of the objects from before feature level 9. They keep their versions, and no watcher hears of
-    /// it, so no task restarts and no client's update becomes stale.
+    /// Records the stacks of the objects from before feature level 9. They keep their versions, and
+    /// no watcher hears of it, so no task restarts and no client's update becomes stale.
     pub(crate) fn record_all_stacks(&mut self) {
         // The order of the kinds puts services before the tasks and volumes that follow them.
         for mut entity in self.entities() {
@@ -96,9 +100,10 @@ impl State {
         }
     }
 
-    /// The stack of a volume that has no record yet. A volume that was restored, adopted or found on a disk has no label.
-    /// It then follows the volumes of its name. Without any, it joins a stack that it is named after, if a service of that
-    /// stack mounts it, or if it gets a backup of a volume of that stack.
+    /// The stack of a volume that has no record yet. A volume that was restored, adopted or found
+    /// on a disk has no label. It then follows the volumes of its name. Without any, it joins a
+    /// stack that it is named after, if a service of that stack mounts it, or if it gets a backup
+    /// of a volume of that stack.
     pub fn stack_for_volume<'a>(&'a self, volume: &'a Volume) -> Option<&'a str> {
         let of_namesake = || {
             let mut named = self.volumes().filter(|other| other.name == volume.name);

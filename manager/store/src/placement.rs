@@ -44,7 +44,8 @@ impl State {
         !self.indexes.affinities.is_empty()
     }
 
-    /// The affinities that bind the service's tasks: its own, and those by which others stay apart from it.
+    /// The affinities that bind the service's tasks: its own, and those by which others stay apart
+    /// from it.
     pub fn relations(&self, service: &Service) -> Vec<Relation> {
         let own = service.spec.affinities.iter().map(|affinity| Relation {
             affinity: affinity.clone(),
@@ -85,8 +86,8 @@ impl State {
         self.indexes.services_moving.iter().filter_map(|id| self.service(*id))
     }
 
-    /// The service's move, while its old task is still there to serve. Until then the new task is on trial, and does not
-    /// count as its slot's task. Afterwards it is a task like any other.
+    /// The service's move, while its old task is still there to serve. Until then the new task is
+    /// on trial, and does not count as its slot's task. Afterwards it is a task like any other.
     pub fn move_on_trial(&self, service: &Service) -> Option<Move> {
         let is_present = |old: &Arc<Task>| {
             let node = old.node_id.and_then(|id| self.node(id));

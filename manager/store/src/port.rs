@@ -14,7 +14,8 @@ impl State {
         self.access_port().filter(|port| port.is_open)
     }
 
-    /// Whether the port has this name, also while it is closed. The key of that name's certificate stays on the managers.
+    /// Whether the port has this name, also while it is closed. The key of that name's certificate
+    /// stays on the managers.
     pub fn is_port_name(&self, host: &str) -> bool {
         let name = self.access_port().and_then(|port| port.name.as_ref());
         name.is_some_and(|name| name.as_str() == host)

@@ -1,7 +1,7 @@
 //! The objects that were removed lately, so that a watch can resume.
 //!
-//! Every other change can be found later by the version in its object. This is local knowledge, which `apply` never
-//! reads and a snapshot does not hold.
+//! Every other change can be found later by the version in its object. This is local knowledge,
+//! which `apply` never reads and a snapshot does not hold.
 
 use super::change::{Change, Entity};
 use shoal_model::command::ObjectKey;

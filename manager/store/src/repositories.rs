@@ -1,7 +1,8 @@
 //! The credentials of repositories, and who may have them.
 //!
-//! Workers get the credentials of their volumes' repositories. The repository of the cluster's state holds the key of
-//! the authority and all secrets, so it shares neither its location nor its password with one of those.
+//! Workers get the credentials of their volumes' repositories. The repository of the cluster's
+//! state holds the key of the authority and all secrets, so it shares neither its location nor its
+//! password with one of those.
 
 use super::state::State;
 use shoal_model::Secret;

@@ -69,7 +69,8 @@ pub(crate) fn has_same_settings(new: &ClusterSpec, old: &ClusterSpec) -> bool {
 
 /// No other spec has one of the service's routes, and their secrets exist.
 ///
-/// Labels play no part here: how they are read may change with a release, and all managers must reject the same entries.
+/// Labels play no part here: how they are read may change with a release, and all managers must
+/// reject the same entries.
 pub(crate) fn check(state: &State, service: &Service) -> Result<(), Rejection> {
     for route in service.spec.routes.iter().filter(|_| !service.pending_delete) {
         let holder = state.own_route(&route.key);
@@ -115,7 +116,8 @@ impl State {
         })
     }
 
-    /// What the labels would come to with these settings, and with the `changed` spec in place of its service's.
+    /// What the labels would come to with these settings, and with the `changed` spec in place of
+    /// its service's.
     pub fn translation_with(
         &self,
         settings: &TraefikSettings,
@@ -123,7 +125,8 @@ impl State {
     ) -> Translation {
         let changed = changed.map(|spec| (self.id_for(spec), spec));
         let is_kept = |id: ServiceId| changed.is_none_or(|(other, _)| other != id);
-        // Validation keeps these configs present and readable. Their routers may close paths, so nothing opens without them.
+        // Validation keeps these configs present and readable. Their routers may close paths, so
+        // nothing opens without them.
         let files = settings.configs.iter().map(|name| {
             let config = self.secret_by_name(SecretKind::Config, name)?;
             Definitions::of_file(name, &config.spec.labels, &config.newest.data.0).ok()
@@ -157,7 +160,8 @@ impl State {
         self.indexes.services_routed.iter().filter_map(|id| Some(&**self.service(*id)?))
     }
 
-    /// Whether the change may have altered what the labels come to, for any of [`Self::services_routed`].
+    /// Whether the change may have altered what the labels come to, for any of
+    /// [`Self::services_routed`].
     pub fn concerns_labels(&self, change: &Change) -> bool {
         let is_input = |entity: &Entity| match entity {
             Entity::Service(service) => self.reads_traefik_labels() && is_routed(service),

@@ -1,6 +1,7 @@
 //! Create, update and remove: the steps that all kinds share, and the rules that each kind adds.
 //!
-//! The order of the checks decides which rejection an entry gets, so it must be the same in every version.
+//! The order of the checks decides which rejection an entry gets, so it must be the same in every
+//! version.
 
 use super::state::{State, Stored};
 use super::transaction::Transaction;
@@ -29,7 +30,8 @@ pub(crate) trait Rules: Stored {
         Ok(())
     }
 
-    /// The objects that are removed in the same entry when this one replaces `before`. Their own rules are not asked.
+    /// The objects that are removed in the same entry when this one replaces `before`. Their own
+    /// rules are not asked.
     fn ended_by_update(&self, _state: &State, _before: &Self) -> Vec<ObjectKey> {
         Vec::new()
     }

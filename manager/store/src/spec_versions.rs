@@ -1,8 +1,8 @@
 //! Tracks the version at which each node and service got its current spec.
 //!
-//! Every change of status gives an object a new version. A user who writes a spec has lost nothing by those changes,
-//! so the write is accepted. This is local knowledge and `apply` never reads it. Without it, as after a snapshot, only
-//! the newest version is accepted.
+//! Every change of status gives an object a new version. A user who writes a spec has lost nothing
+//! by those changes, so the write is accepted. This is local knowledge and `apply` never reads it.
+//! Without it, as after a snapshot, only the newest version is accepted.
 
 use super::change::{Change, Entity};
 use shoal_model::Version;
@@ -21,7 +21,8 @@ impl SpecVersions {
             }
             (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
                 let same = old.spec == new.spec && old.previous_spec == new.previous_spec;
-                // The user's spec does not overwrite the autoscaler's count, so a change of that is no conflict.
+                // The user's spec does not overwrite the autoscaler's count, so a change of that is
+                // no conflict.
                 let scaling = &new.automation.scaling;
                 let is_autoscaled = scaling.is_some() && *scaling != old.automation.scaling;
                 (same || is_autoscaled).then_some(old.meta.version)

@@ -77,7 +77,8 @@ macro_rules! tables {
                 Box::new(kinds.into_iter().flatten())
             }
 
-            /// Adds or replaces an object with its index entries. The caller has checked that its name is free.
+            /// Adds or replaces an object with its index entries. The caller has checked that its
+            /// name is free.
             pub(crate) fn put(&mut self, entity: Entity) -> Option<Entity> {
                 let Self { tables, indexes, .. } = self;
                 match entity {
@@ -302,7 +303,8 @@ impl State {
             .filter_map(|(_, task)| self.task(*task))
     }
 
-    /// The other tasks of the same slot, or of the same global service and node. A one-off task is beside none.
+    /// The other tasks of the same slot, or of the same global service and node. A one-off task is
+    /// beside none.
     pub fn tasks_beside<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a Task> {
         let slot = SlotKey { service_id: task.service_id, slot: task.slot };
         let in_slot = (task.slot != 0).then(|| self.tasks_by_slot(slot));
@@ -353,7 +355,8 @@ impl State {
         node.map_or_else(|| id.to_string(), |node| node.display_name())
     }
 
-    /// A node as the place of something: its name in backticks, or "a removed node", whose name nobody keeps.
+    /// A node as the place of something: its name in backticks, or "a removed node", whose name
+    /// nobody keeps.
     pub fn place(&self, id: NodeId) -> String {
         let node = self.node(id);
         node.map_or_else(|| "a removed node".to_owned(), |it| format!("`{}`", it.display_name()))

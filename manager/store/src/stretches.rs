@@ -1,11 +1,12 @@
-//! Sets of addresses as stretches, so that a search for a free address steps over thousands of neighbours at once.
+//! Sets of addresses as stretches, so that a search for a free address steps over thousands of
+//! neighbours at once.
 
 use imbl::OrdMap;
 use shoal_model::NetworkId;
 use std::net::Ipv4Addr;
 
-/// The last address of each stretch, by its network and its first address. Stretches never touch, so the same addresses
-/// give the same value in whatever order they came.
+/// The last address of each stretch, by its network and its first address. Stretches never touch,
+/// so the same addresses give the same value in whatever order they came.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Stretches(OrdMap<(NetworkId, u32), u32>);
 

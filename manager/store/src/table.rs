@@ -20,7 +20,8 @@ pub(crate) trait Indexed: StoreObject {
     /// Undoes [`Self::add_to`].
     fn remove_from(&self, _indexes: &mut Indexes) {}
 
-    /// Whether both versions have the same entries in [`Indexes`]. This only saves work: `false` is always correct.
+    /// Whether both versions have the same entries in [`Indexes`]. This only saves work: `false` is
+    /// always correct.
     fn indexed_like(&self, _before: &Self) -> bool {
         false
     }
@@ -109,7 +110,8 @@ impl<T: Indexed> Table<T> {
         self.objects.len()
     }
 
-    /// Adds or replaces an object, and returns the replaced one. The caller has checked that its name is free.
+    /// Adds or replaces an object, and returns the replaced one. The caller has checked that its
+    /// name is free.
     pub(crate) fn put(&mut self, object: &Arc<T>, indexes: &mut Indexes) -> Option<Arc<T>> {
         let replaced = self.objects.insert(object.id(), Arc::clone(object));
         if let Some(before) = &replaced {

@@ -4,8 +4,8 @@ use shoal_model::spec::{Protocol, PublishMode};
 use shoal_model::volume::SlotKey;
 use shoal_model::{Task, TaskState, TaskStatus};
 
-/// The task counts against its node: bound to it, and not known to have ended. A global task that only waits for its
-/// node holds nothing yet.
+/// The task counts against its node: bound to it, and not known to have ended. A global task that
+/// only waits for its node holds nothing yet.
 pub fn holds_node(task: &Task) -> bool {
     task.node_id.is_some()
         && task.status.state >= TaskState::Assigned
@@ -40,8 +40,9 @@ pub(crate) fn host_ports(task: &Task) -> impl Iterator<Item = (Protocol, u16)> {
         .map(|port| (port.protocol, port.published))
 }
 
-/// Whether a report replaces the stored status. The observed state only moves forward; a terminal state is final, so
-/// that freed resources stay free; `remove` is never observed. A report of the same state brings new details.
+/// Whether a report replaces the stored status. The observed state only moves forward; a terminal
+/// state is final, so that freed resources stay free; `remove` is never observed. A report of the
+/// same state brings new details.
 pub fn accepts_report(stored: &TaskStatus, report: &TaskStatus) -> bool {
     if report.state == TaskState::Remove {
         return false;
@@ -52,7 +53,8 @@ pub fn accepts_report(stored: &TaskStatus, report: &TaskStatus) -> bool {
     report.state >= stored.state && report != stored
 }
 
-/// Whether a report brings the task closer to serving for the first time. Crashing and flapping never do.
+/// Whether a report brings the task closer to serving for the first time. Crashing and flapping
+/// never do.
 pub(crate) fn advances(stored: &TaskStatus, report: &TaskStatus) -> bool {
     let is_pulling =
         report.state == TaskState::Preparing && report.pulled_bytes > stored.pulled_bytes;

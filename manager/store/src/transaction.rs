@@ -6,14 +6,15 @@ use shoal_model::command::{Command, ObjectKey};
 use shoal_model::{Author, Meta, Timestamp, Version};
 use std::sync::Arc;
 
-/// An entry that is being applied. It changes the state in place, so that entries which are applied in a row copy no
-/// more than they touch together.
+/// An entry that is being applied. It changes the state in place, so that entries which are applied
+/// in a row copy no more than they touch together.
 pub(crate) struct Transaction<'a> {
     pub(crate) state: &'a mut State,
     version: Version,
     pub(crate) time: Timestamp,
     pub(crate) author: Option<Arc<Author>>,
-    /// Every object that was touched, as it was before that; one that was touched again is there again.
+    /// Every object that was touched, as it was before that; one that was touched again is there
+    /// again.
     touched: Vec<(ObjectKey, Option<Entity>)>,
 }
 
@@ -53,7 +54,8 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Whether this command has touched the object. Versions can't show that: the commands of an entry share one.
+    /// Whether this command has touched the object. Versions can't show that: the commands of an
+    /// entry share one.
     pub(crate) fn has_touched(&self, key: ObjectKey) -> bool {
         self.touched.iter().any(|(touched, _)| *touched == key)
     }
@@ -74,8 +76,9 @@ impl<'a> Transaction<'a> {
             .extend(originals.filter(|change| change.before.is_some() || change.after.is_some()));
     }
 
-    /// Puts back every object that was touched. All of them are taken out first: a name that went from one to another
-    /// must not be freed by the one that has it now after the one that had it has it again.
+    /// Puts back every object that was touched. All of them are taken out first: a name that went
+    /// from one to another must not be freed by the one that has it now after the one that had it
+    /// has it again.
     pub(crate) fn undo(mut self) {
         let originals = self.originals();
         for (key, _) in &originals {

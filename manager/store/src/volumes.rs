@@ -22,11 +22,12 @@ impl State {
         self.volume_tasks(volume.id).next()
     }
 
-    /// The tasks that show what the volume's services ask for: the newest of each bound slot if it mounts the volume,
-    /// whether it runs or not, and those of global services.
+    /// The tasks that show what the volume's services ask for: the newest of each bound slot if it
+    /// mounts the volume, whether it runs or not, and those of global services.
     pub fn volume_claimants(&self, volume: &Volume) -> Vec<(&Service, &Task)> {
         let newest = volume.bound_slots.iter().filter_map(|slot| {
-            // A task that is wanted is newer than all that are not, even if a clock was set back in between.
+            // A task that is wanted is newer than all that are not, even if a clock was set back in
+            // between.
             self.tasks_by_slot(*slot).max_by_key(|task| {
                 (task.desired <= TaskState::Running, task.meta.created_at, task.id)
             })
@@ -74,8 +75,9 @@ impl State {
         found.filter_map(|(_, id)| self.volume(*id)).filter(move |volume| volume.node_id != node)
     }
 
-    /// The volume of another holder that has this name on the node: it is on its way there, or the node has not set its
-    /// former data aside yet. A new volume of that name would be overwritten, or would mount that old data.
+    /// The volume of another holder that has this name on the node: it is on its way there, or the
+    /// node has not set its former data aside yet. A new volume of that name would be overwritten,
+    /// or would mount that old data.
     pub fn name_rival(&self, node: NodeId, name: &str) -> Option<&Arc<Volume>> {
         self.volumes_visiting(node).filter(|volume| volume.name == name).find(|volume| {
             volume.status.operation.as_ref().is_some_and(|operation| operation.target == node)
@@ -101,8 +103,8 @@ impl State {
         unsettled.map(|former| former.node_id).find(|id| self.node(*id).is_some())
     }
 
-    /// Gives the volume another holder, past every rule. This is only for a forecast's copy of the store, where no node
-    /// would take the steps of an operation.
+    /// Gives the volume another holder, past every rule. This is only for a forecast's copy of the
+    /// store, where no node would take the steps of an operation.
     pub fn assume_holder(&mut self, volume: &Volume, node_id: NodeId) {
         let moved = Volume { node_id, status: VolumeStatus::default(), ..volume.clone() };
         self.put(Entity::Volume(Arc::new(moved)));

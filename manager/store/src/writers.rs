@@ -1,7 +1,8 @@
-//! Keeps a volume with one writer from getting a second, by whatever way its task came about. A one-off task is the
-//! one writer of all its data, unless its user has said otherwise.
+//! Keeps a volume with one writer from getting a second, by whatever way its task came about. A
+//! one-off task is the one writer of all its data, unless its user has said otherwise.
 //!
-//! No volume, spec or task has these settings below feature level 9, so managers of all versions decide an entry alike.
+//! No volume, spec or task has these settings below feature level 9, so managers of all versions
+//! decide an entry alike.
 
 use super::state::State;
 use super::tasks::holds_node;
@@ -9,10 +10,11 @@ use shoal_model::volume::{Protection, declaration};
 use shoal_model::{NodeId, Task, Volume};
 
 impl State {
-    /// A volume or a path of the host with one writer that `task` would write on the node, and the task that writes it already. `placed` are
-    /// assignments that the store does not have yet.
+    /// A volume or a path of the host with one writer that `task` would write on the node, and the
+    /// task that writes it already. `placed` are assignments that the store does not have yet.
     ///
-    /// An earlier task of the same slot does not count: its successor is assigned early, and starts once it has stopped.
+    /// An earlier task of the same slot does not count: its successor is assigned early, and starts
+    /// once it has stopped.
     pub fn rival_writer<'a>(
         &'a self,
         task: &'a Task,
@@ -37,7 +39,8 @@ impl State {
             let users = stored.map(|user| &**user).chain(planned.map(|(user, _)| *user));
             let mut rivals =
                 users.filter(|user| user.spec.writes(name) && !is_same_place(user, task));
-            // A declaration counts before the volume has taken it. Afterwards a command may have turned it off.
+            // A declaration counts before the volume has taken it. Afterwards a command may have
+            // turned it off.
             let is_taken = volumes.iter().any(|volume| volume.declared.one_writer);
             let is_pending = |user: &Task| !is_taken && self.declares_one_writer(user, name);
             let is_set = volumes.iter().any(|volume| volume.policy.one_writer) || is_pending(task);
@@ -62,7 +65,8 @@ impl State {
             && !is_declared_shared()
     }
 
-    /// Only the tasks of one service count here, because many services bind the same files of their hosts.
+    /// Only the tasks of one service count here, because many services bind the same files of their
+    /// hosts.
     fn rival_on_path<'a>(
         &'a self,
         task: &'a Task,

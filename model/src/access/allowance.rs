@@ -1,4 +1,5 @@
-//! What admins allow stacks beyond the list of what every deployer may set. See docs/reference/deployers.md.
+//! What admins allow stacks beyond the list of what every deployer may set. See
+//! docs/reference/deployers.md.
 
 use super::pattern::StackPattern;
 use super::rights::Access;
@@ -17,7 +18,8 @@ const SOCKETS: [&str; 4] = [
     "/var/run/docker.sock",
 ];
 
-/// The places with the keys, the disks and the processes of a node, and with the sockets of programs that run as root.
+/// The places with the keys, the disks and the processes of a node, and with the sockets of
+/// programs that run as root.
 const KEYS: [&str; 14] = [
     "/dev",
     "/etc/shadow",
@@ -50,7 +52,8 @@ pub struct Allowance {
     pub allowed: BTreeSet<Allowed>,
 }
 
-/// One thing that a stack may use. Objects are named, so an entry also holds for one that is created again.
+/// One thing that a stack may use. Objects are named, so an entry also holds for one that is
+/// created again.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Allowed {
     /// Exactly this path of the nodes. A folder below it could be a link to anywhere.
@@ -96,8 +99,8 @@ impl Allowance {
 }
 
 impl Allowed {
-    /// The flag of `shoal stack allow` without its dashes, and the path, name or location. An allowance has one entry
-    /// for each such pair.
+    /// The flag of `shoal stack allow` without its dashes, and the path, name or location. An
+    /// allowance has one entry for each such pair.
     pub fn subject(&self) -> (&'static str, &str) {
         match self {
             Self::Bind { path, .. } => ("bind", path),
@@ -112,7 +115,8 @@ impl Allowed {
     }
 }
 
-/// Written as the flags of `shoal stack allow`. An admin may paste them into a shell, whoever has chosen the texts.
+/// Written as the flags of `shoal stack allow`. An admin may paste them into a shell, whoever has
+/// chosen the texts.
 impl fmt::Display for Allowed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (flag, name) = self.subject();
@@ -131,7 +135,8 @@ fn shell_word(text: &str) -> String {
 }
 
 impl WayToRoot {
-    /// How a bind of `path` is known to lead to root. Links and unusual data roots are not known here.
+    /// How a bind of `path` is known to lead to root. Links and unusual data roots are not known
+    /// here.
     pub fn of_bind(path: &Path, read_only: bool) -> Option<Self> {
         let holds = |place: &&str| Path::new(place).starts_with(path);
         let touches = |place: &&str| holds(place) || path.starts_with(place);
@@ -157,8 +162,8 @@ impl fmt::Display for WayToRoot {
     }
 }
 
-/// The source of a bind without repeated slashes, `.` and a final slash. `None` if its text does not tell which file it
-/// is: it is not absolute, or has `..` or a placeholder.
+/// The source of a bind without repeated slashes, `.` and a final slash. `None` if its text does
+/// not tell which file it is: it is not absolute, or has `..` or a placeholder.
 pub fn bind_path(source: &str) -> Option<String> {
     let parts: Vec<_> = source.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let is_plain = source.starts_with('/')

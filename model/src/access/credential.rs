@@ -8,8 +8,8 @@ use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::time::Duration;
 
-/// The SHA-256 of what a client shows. Each way to show something has digests of its own, so that a certificate, which is
-/// public, is worth nothing as a token.
+/// The SHA-256 of what a client shows. Each way to show something has digests of its own, so that a
+/// certificate, which is public, is worth nothing as a token.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialDigest([u8; 32]);
 
@@ -29,7 +29,8 @@ impl CredentialDigest {
         Self::of("link", text.as_bytes())
     }
 
-    /// For a client's certificate. It proves something only after a handshake in which the client has used its key.
+    /// For a client's certificate. It proves something only after a handshake in which the client
+    /// has used its key.
     pub fn of_certificate(der: &[u8]) -> Self {
         Self::of("certificate", der)
     }
@@ -103,8 +104,8 @@ pub struct Credential {
     pub subject: Option<String>,
     /// The computer that has the certificate, as its client says.
     pub device: Option<String>,
-    /// The login with which this link, session or invitation was made. It ends with that one. An invitation's is an admin's,
-    /// and so may be of another identity.
+    /// The login with which this link, session or invitation was made. It ends with that one. An
+    /// invitation's is an admin's, and so may be of another identity.
     pub parent: Option<CredentialId>,
     /// The invitation for which this certificate was traded.
     pub invitation: Option<CredentialId>,

@@ -69,10 +69,12 @@ impl Grant {
 /// A change of an identity's grants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantChange {
-    /// A grant with the same role and stacks gets the host names and ports. Without one, the grant is added.
+    /// A grant with the same role and stacks gets the host names and ports. Without one, the grant
+    /// is added.
     Add(Grant),
-    /// Takes something from the grants that have this role and name these stacks. With host names or ports, it takes
-    /// only those. Otherwise it takes the stacks, or without any the whole grants.
+    /// Takes something from the grants that have this role and name these stacks. With host names
+    /// or ports, it takes only those. Otherwise it takes the stacks, or without any the whole
+    /// grants.
     Remove {
         /// `None`: grants of any role.
         role: Option<Role>,

@@ -8,7 +8,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// A list of grants that never changes, so its index can't be stale. Clones share both, and only the list is stored or sent.
+/// A list of grants that never changes, so its index can't be stale. Clones share both, and only
+/// the list is stored or sent.
 #[derive(Clone, Deserialize)]
 #[serde(from = "Vec<Grant>")]
 pub struct Grants(Arc<Indexed>);
@@ -28,7 +29,8 @@ impl Grants {
         self.0.highest_role
     }
 
-    /// The highest role of the grants that [cover](Grant::covers) `stack`. For `None` see [`super::Access`].
+    /// The highest role of the grants that [cover](Grant::covers) `stack`. For `None` see
+    /// [`super::Access`].
     pub(super) fn role_in(&self, stack: Option<&str>) -> Option<Role> {
         let Indexed { highest_role, by_name, by_prefix, list: _ } = &*self.0;
         if *highest_role == Some(Role::Admin) {
@@ -68,7 +70,8 @@ impl Deref for Grants {
 }
 
 impl PartialEq for Grants {
-    /// Each request of a connection compares its grants with those of the one before, which are mostly the very same.
+    /// Each request of a connection compares its grants with those of the one before, which are
+    /// mostly the very same.
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0) || self.0.list == other.0.list
     }

@@ -76,7 +76,8 @@ pub struct Authenticated {
 }
 
 impl Authenticated {
-    /// The caller as the managers know it. Its name is that of the identity, followed by `/` and the subject if there is one.
+    /// The caller as the managers know it. Its name is that of the identity, followed by `/` and
+    /// the subject if there is one.
     pub fn actor(&self) -> Actor {
         let name = self.access.name();
         let name =

@@ -1,7 +1,9 @@
-//! Who may do what: roles, grants, identities and their credentials. See docs/reference/identities.md.
+//! Who may do what: roles, grants, identities and their credentials. See
+//! docs/reference/identities.md.
 //!
-//! An [`Identity`] has [`Grant`]s, and is proved by a [`Credential`]. A manager looks the credential up for each request,
-//! and makes an [`Access`] of the grants. Every check of rights asks that.
+//! An [`Identity`] has [`Grant`]s, and is proved by a [`Credential`]. A manager looks the
+//! credential up for each request, and makes an [`Access`] of the grants. Every check of rights
+//! asks that.
 
 pub mod allowance;
 mod credential;

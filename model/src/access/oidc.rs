@@ -1,5 +1,5 @@
-//! Logins by OpenID Connect: the providers that a cluster trusts, and the rules that tie their tokens to identities.
-//! See `docs/reference/single-sign-on.md`.
+//! Logins by OpenID Connect: the providers that a cluster trusts, and the rules that tie their
+//! tokens to identities. See `docs/reference/single-sign-on.md`.
 
 use crate::id::{ProviderId, SpentTokenId};
 use crate::redacted::Redacted;

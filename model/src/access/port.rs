@@ -44,7 +44,8 @@ pub struct PortView {
 pub struct PortManager {
     pub node_id: NodeId,
     pub name: String,
-    /// The public addresses that an admin has confirmed, and then the one that the other managers use.
+    /// The public addresses that an admin has confirmed, and then the one that the other managers
+    /// use.
     pub addresses: Vec<IpAddr>,
     /// Whether its node has a session with the leader.
     pub is_up: bool,
@@ -63,10 +64,11 @@ impl PortView {
         named.chain(addresses.map(|ip| SocketAddr::new(*ip, self.number).to_string())).collect()
     }
 
-    /// The `HOST:PORT` for a link or a token that the manager `own` hands out now. `None` while the port is closed.
+    /// The `HOST:PORT` for a link or a token that the manager `own` hands out now. `None` while the
+    /// port is closed.
     ///
-    /// Without a name it is a manager that is up, if possible one with a public address. Among those `own` is preferred,
-    /// because the leader takes a while to notice the death of another.
+    /// Without a name it is a manager that is up, if possible one with a public address. Among
+    /// those `own` is preferred, because the leader takes a while to notice the death of another.
     pub fn way_in(&self, own: Option<NodeId>) -> Option<String> {
         if self.name.is_some() || !self.is_open {
             return self.first_authority();
@@ -78,8 +80,8 @@ impl PortView {
         Some(SocketAddr::new(*best.addresses.first()?, self.number).to_string())
     }
 
-    /// The origin to which a provider sends a browser back. It is registered there, so it does not follow the managers'
-    /// health as [`Self::way_in`] does. `None` while the port is closed.
+    /// The origin to which a provider sends a browser back. It is registered there, so it does not
+    /// follow the managers' health as [`Self::way_in`] does. `None` while the port is closed.
     pub fn origin(&self) -> Option<String> {
         Some(origin_of(&self.first_authority()?))
     }
@@ -94,7 +96,8 @@ pub fn origin_of(authority: &str) -> String {
     format!("https://{}", authority.strip_suffix(":443").unwrap_or(authority))
 }
 
-/// Asks a manager whether it listens. The manager first waits, for at most [`SETTLE_TIME_MAX`], until it listens as expected.
+/// Asks a manager whether it listens. The manager first waits, for at most [`SETTLE_TIME_MAX`],
+/// until it listens as expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckAccessPort {
     /// The port and the [pin](PortView::pin) of its root. `None`: it is closed.

@@ -11,8 +11,8 @@ use std::fmt;
 
 /// The rights of one caller.
 ///
-/// Where a method takes a stack, `None` stands for an object of no stack. Only admins change such an object, and only a
-/// grant for `*` sees it.
+/// Where a method takes a stack, `None` stands for an object of no stack. Only admins change such
+/// an object, and only a grant for `*` sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     name: String,

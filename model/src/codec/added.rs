@@ -1,8 +1,9 @@
 //! Fields that were added to a type after [the baseline](crate::level::BASELINE).
 //!
-//! bincode is positional, so such a field takes no position. All its occurrences in a value go, in order, into a
-//! *section* with the field's tag. A reader that has the field visits the same occurrences in the same order. One that
-//! does not have it leaves the section unread. A section is left out when every occurrence has its default.
+//! bincode is positional, so such a field takes no position. All its occurrences in a value go, in
+//! order, into a *section* with the field's tag. A reader that has the field visits the same
+//! occurrences in the same order. One that does not have it leaves the section unread. A section is
+//! left out when every occurrence has its default.
 //!
 //! serde can't pass state to a field, so the sections of the value in progress are thread-local.
 
@@ -12,14 +13,15 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::RefCell;
 
-/// For `#[serde(default, with = "Added::<LEVEL, NUMBER>")]`: a field that an older reader may ignore. It is not stored
-/// until the cluster has reached `LEVEL`.
+/// For `#[serde(default, with = "Added::<LEVEL, NUMBER>")]`: a field that an older reader may
+/// ignore. It is not stored until the cluster has reached `LEVEL`.
 ///
-/// `NUMBER` counts the fields added in `LEVEL`, over all types. A new tag is higher than all others. The field's default
-/// must mean what older versions do without it.
+/// `NUMBER` counts the fields added in `LEVEL`, over all types. A new tag is higher than all
+/// others. The field's default must mean what older versions do without it.
 pub type Added<const LEVEL: u32, const NUMBER: u32> = Field<LEVEL, NUMBER, false>;
 
-/// As [`Added`], for a user's setting, which must never be ignored. Any value but the default is an error below `LEVEL`.
+/// As [`Added`], for a user's setting, which must never be ignored. Any value but the default is an
+/// error below `LEVEL`.
 pub type Setting<const LEVEL: u32, const NUMBER: u32> = Field<LEVEL, NUMBER, true>;
 
 /// The implementation of [`Added`] and [`Setting`].
@@ -54,8 +56,8 @@ pub(super) struct Pass {
     level_max: u32,
     /// The highest level of a setting that could not be written.
     pub(super) level_needed: Option<u32>,
-    /// The added field in progress. Older fields inside it are positional: a reader that skips it must not find their
-    /// occurrences in their own sections.
+    /// The added field in progress. Older fields inside it are positional: a reader that skips it
+    /// must not find their occurrences in their own sections.
     inside: Option<Tag>,
 }
 
@@ -124,7 +126,8 @@ impl Pass {
     }
 }
 
-/// Runs `body`, in which added fields take positions like all others. It lets a deserializer that makes samples fill them.
+/// Runs `body`, in which added fields take positions like all others. It lets a deserializer that
+/// makes samples fill them.
 pub fn with_all_fields<T>(body: impl FnOnce() -> T) -> T {
     let interrupted = Pass::begin(Vec::new(), u32::MAX);
     with_pass(|pass| pass.inside = Some(Tag { level: u32::MAX, number: u32::MAX }));

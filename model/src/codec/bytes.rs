@@ -58,7 +58,8 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Code
 }
 
 thread_local! {
-    /// The memory that values may still take, in bytes. Added fields are read by nested calls, which share it.
+    /// The memory that values may still take, in bytes. Added fields are read by nested calls,
+    /// which share it.
     static ROOM: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
@@ -69,13 +70,13 @@ pub(super) fn within<T>(room: usize, reads: impl FnOnce() -> T) -> (T, usize) {
     (value, room - ROOM.replace(outer))
 }
 
-/// Estimates the memory of a value while it is read. One byte can stand for an empty string of 24 bytes, so the length
-/// of the input says little.
+/// Estimates the memory of a value while it is read. One byte can stand for an empty string of 24
+/// bytes, so the length of the input says little.
 struct Metered<'a>(&'a [u8]);
 
 impl Metered<'_> {
-    /// The estimate per byte that a number or a length may have. It is generous, because parsed strings and the padding
-    /// of structs cost more than the fields that are read.
+    /// The estimate per byte that a number or a length may have. It is generous, because parsed
+    /// strings and the padding of structs cost more than the fields that are read.
     const NUMBER_WEIGHT: usize = 8;
 
     fn spend(bytes: usize) -> Result<(), DecodeError> {
@@ -91,7 +92,8 @@ impl Reader for Metered<'_> {
         Ok(())
     }
 
-    /// bincode calls this for each number, with the number's greatest width. After `None` it calls [`Self::read`].
+    /// bincode calls this for each number, with the number's greatest width. After `None` it calls
+    /// [`Self::read`].
     fn peek_read(&mut self, width: usize) -> Option<&[u8]> {
         // Single bytes are mostly the elements of a buffer.
         Self::spend(if width == 1 { 1 } else { width * Self::NUMBER_WEIGHT }).ok()?;

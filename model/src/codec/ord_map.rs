@@ -1,6 +1,7 @@
 //! Writes and reads a persistent map as a `BTreeMap`, for `#[serde(with)]`.
 //!
-//! imbl's own reader allocates for the length that the input claims, so a few damaged bytes would abort the process.
+//! imbl's own reader allocates for the length that the input claims, so a few damaged bytes would
+//! abort the process.
 
 use imbl::OrdMap;
 use serde::ser::SerializeMap as _;

@@ -1,4 +1,5 @@
-//! Bincode without a version byte, for protocols that have their own version. These bytes never change.
+//! Bincode without a version byte, for protocols that have their own version. These bytes never
+//! change.
 
 use super::bytes::{CodecError, read, write};
 use serde::{Serialize, de::DeserializeOwned};

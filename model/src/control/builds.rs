@@ -47,8 +47,8 @@ pub enum BuildSite {
         id: NodeId,
         name: String,
     },
-    /// No node of that platform can build, and `lack` says why. The asking node tries, which works if the Dockerfile runs
-    /// no foreign program, or if the kernel has an emulator.
+    /// No node of that platform can build, and `lack` says why. The asking node tries, which works
+    /// if the Dockerfile runs no foreign program, or if the kernel has an emulator.
     Foreign {
         lack: String,
     },

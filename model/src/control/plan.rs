@@ -30,10 +30,12 @@ pub struct ServicePlan {
     pub unfinished: bool,
     /// The change makes a job run now, whatever its schedule is.
     pub starts_run: bool,
-    /// What the user should know about the volumes. Those of a stack are in [`super::Deployed::warnings`].
+    /// What the user should know about the volumes. Those of a stack are in
+    /// [`super::Deployed::warnings`].
     #[serde(default, with = "Added::<9, 63>")]
     pub warnings: Vec<String>,
-    /// How the routes of Traefik's labels change. The first plan also has those of services without a plan.
+    /// How the routes of Traefik's labels change. The first plan also has those of services without
+    /// a plan.
     #[serde(default, with = "Added::<9, 143>")]
     pub label_routes: Vec<LabelRouteChange>,
     /// How the service is updated after the change, if it has a route.

@@ -19,7 +19,8 @@ pub struct ServiceProgress {
     pub ready: u64,
     /// Tasks that have a container.
     pub started: u64,
-    /// How many of the wanted tasks are in each state. One that runs but is not ready counts as starting.
+    /// How many of the wanted tasks are in each state. One that runs but is not ready counts as
+    /// starting.
     pub states: BTreeMap<TaskState, u64>,
     /// Why the last update was rolled back, once that rollback has ended.
     pub rolled_back: Option<String>,

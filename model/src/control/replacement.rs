@@ -38,7 +38,8 @@ pub enum Rescue {
     Failover { node_id: NodeId, node: String, as_of: Timestamp },
     /// From the last backup.
     Restore { at: Timestamp },
-    /// It stands apart and has no copy, so the failover of its task's other volumes leaves it empty.
+    /// It stands apart and has no copy, so the failover of its task's other volumes leaves it
+    /// empty.
     Emptied,
     /// A global service has it, and makes an empty one on each new node.
     PerNode,
@@ -46,7 +47,8 @@ pub enum Rescue {
     Stranded,
 }
 
-/// A service's constraint that another machine meets only if it has the same name, address or settings of the daemon.
+/// A service's constraint that another machine meets only if it has the same name, address or
+/// settings of the daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
     pub service: String,

@@ -181,12 +181,13 @@ requests! {
         /// The caller chooses the id, so that a repeated request starts one operation.
         id: OperationId,
         source: DataSource,
-        /// `None`: the leader chooses. That is the node of the best copy for a failover, another node that fits for a
-        /// move, and otherwise the holder if it answers.
+        /// `None`: the leader chooses. That is the node of the best copy for a failover, another
+        /// node that fits for a move, and otherwise the holder if it answers.
         target: Option<NodeId>,
         /// The operator's word that the holder is switched off, which is needed while it is silent.
         holder_is_off: bool,
-        /// The operator accepts that the volumes of a task are not of one instant afterwards, and that a disk has newer data.
+        /// The operator accepts that the volumes of a task are not of one instant afterwards, and
+        /// that a disk has newer data.
         #[serde(default, with = "Added::<9, 3>")]
         force: bool,
     } -> ();
@@ -200,7 +201,8 @@ requests! {
     } -> NetworkId;
     /// Remove a network that nothing uses.
     RemoveNetwork(NetworkId) -> ();
-    /// Give a container of the calling node addresses in attachable networks. A repeated request returns the same ones.
+    /// Give a container of the calling node addresses in attachable networks. A repeated request
+    /// returns the same ones.
     AttachContainer {
         container_id: ContainerId,
         name: String,
@@ -257,7 +259,8 @@ requests! {
         id: ServiceId,
         steering: Steering,
     } -> ();
-    /// The service with this id, name, or unique beginning of an id. The other `Find…` requests work the same way.
+    /// The service with this id, name, or unique beginning of an id. The other `Find…` requests
+    /// work the same way.
     FindService(String) -> ServiceView;
     FindNode(String) -> NodeView;
     FindNetwork(String) -> NetworkView;
@@ -277,7 +280,8 @@ requests! {
         name: String,
         number: u64,
     } -> Vec<Item>;
-    /// Stores one of the [pieces](crate::stack::pieces) of a version. It has no effect yet, and expires.
+    /// Stores one of the [pieces](crate::stack::pieces) of a version. It has no effect yet, and
+    /// expires.
     StageStack {
         name: String,
         id: DeploymentId,
@@ -318,7 +322,8 @@ requests! {
         #[serde(default, with = "Added::<9, 251>")]
         restores_secrets: bool,
     } -> Deployed;
-    /// Stops the deployment of the stack with this name, and forgets its versions. Its objects stay.
+    /// Stops the deployment of the stack with this name, and forgets its versions. Its objects
+    /// stay.
     RemoveStack(String) -> ();
     /// The certificates of routes, without their keys.
     ListCertificates -> Vec<Certificate>;
@@ -338,11 +343,13 @@ requests! {
         /// Made by the caller, so that a repeated request makes one token.
         secret: Redacted<String>,
     } -> ();
-    /// Give up the operation on a volume, unless it has made its switch. Without one, give up its backup and its check.
+    /// Give up the operation on a volume, unless it has made its switch. Without one, give up its
+    /// backup and its check.
     CancelVolumeOperation(VolumeId) -> ();
     UpdateVolume {
         id: VolumeId,
-        /// The policy that the change was made from. The volume's version would not do: each copy changes it.
+        /// The policy that the change was made from. The volume's version would not do: each copy
+        /// changes it.
         before: Box<VolumePolicy>,
         policy: Box<VolumePolicy>,
     } -> ();
@@ -352,8 +359,8 @@ requests! {
         /// The caller chooses the id, so that a repeated request makes one backup.
         id: OperationId,
     } -> ();
-    /// Make a volume from a backup. If the restore fails, the volume stays closed and shows the error until it is removed
-    /// or the request is made again.
+    /// Make a volume from a backup. If the restore fails, the volume stays closed and shows the
+    /// error until it is removed or the request is made again.
     RestoreNewVolume {
         volume_id: VolumeId,
         id: OperationId,
@@ -363,7 +370,8 @@ requests! {
         repository: Repository,
         choice: BackupChoice,
     } -> ();
-    /// The credentials of a repository of volumes. They are for a manager's daemon, which never shows them.
+    /// The credentials of a repository of volumes. They are for a manager's daemon, which never
+    /// shows them.
     GetBackupCredentials(Repository) -> Credentials;
     /// Say how the cluster's own state is backed up. `None` turns that off.
     SetClusterBackup(Option<Box<ClusterBackupPolicy>>) -> ();
@@ -407,9 +415,11 @@ requests! {
     } -> ();
     /// Removes the silence whose id begins with this text.
     RemoveSilence(String) -> ();
-    /// Says that somebody has seen the last failover of this volume, and of those that failed over with it.
+    /// Says that somebody has seen the last failover of this volume, and of those that failed over
+    /// with it.
     AcknowledgeFailover(VolumeId) -> ();
-    /// Choose backups, and begin to restore them. The caller follows that in the status of each volume.
+    /// Choose backups, and begin to restore them. The caller follows that in the status of each
+    /// volume.
     RestoreVolumes {
         /// The caller chooses the id, so that a repeated request starts each restore once.
         id: OperationId,
@@ -421,13 +431,15 @@ requests! {
         until: Option<Timestamp>,
         /// `None`: the leader chooses.
         node_id: Option<NodeId>,
-        /// The operator's word that the holders are switched off, which is needed while they are silent.
+        /// The operator's word that the holders are switched off, which is needed while they are
+        /// silent.
         holder_is_off: bool,
         /// The operator accepts that the volumes of a task are not of one instant afterwards.
         force: bool,
         /// Those that earlier answers have asked for.
         lists: Vec<BackupList>,
-        /// The time in the first of those answers. The lists may lack the backups that ended after it.
+        /// The time in the first of those answers. The lists may lack the backups that ended after
+        /// it.
         listed_at: Timestamp,
     } -> RestoreAnswer;
     /// Rehearse the newest backup of a volume now. The caller follows that in the volume's status.
@@ -451,7 +463,8 @@ requests! {
         /// As in [`ReplaceVolumeData`].
         force: bool,
     } -> ();
-    /// The operator's word that this silent node is switched off, so that no volume waits for its stamps.
+    /// The operator's word that this silent node is switched off, so that no volume waits for its
+    /// stamps.
     DeclareNodeOff(NodeId) -> ();
     /// Check the repository of a volume now. The caller follows that in the volume's status.
     CheckRepository {
@@ -459,7 +472,8 @@ requests! {
         /// The caller chooses the id, so that a repeated request makes one check.
         id: OperationId,
     } -> ();
-    /// Make a check of the cluster's repository and a rehearsal of its backup due now. The leader's daemon makes them.
+    /// Make a check of the cluster's repository and a rehearsal of its backup due now. The leader's
+    /// daemon makes them.
     CheckClusterBackup(OperationId) -> ();
     /// The leader's daemon says how a check of the cluster's repository has ended.
     EndClusterCheck {
@@ -481,10 +495,12 @@ requests! {
         /// The spec is an earlier one of the service.
         rollback: bool,
     } -> Vec<String>;
-    /// Replaces keys that a former manager may have kept, and returns what is left for the user to do. The keys of sites
-    /// change with their next certificates, which the caller follows in [`Certificate::exposed`].
+    /// Replaces keys that a former manager may have kept, and returns what is left for the user to
+    /// do. The keys of sites change with their next certificates, which the caller follows in
+    /// [`Certificate::exposed`].
     RotateCertificateKeys(KeyKind) -> Vec<String>;
-    /// What Traefik's labels would open and keep closed with these settings, once reviewed. Nothing is written.
+    /// What Traefik's labels would open and keep closed with these settings, once reviewed. Nothing
+    /// is written.
     PlanLabelRoutes {
         settings: Box<crate::traefik::TraefikSettings>,
     } -> Vec<crate::traefik::LabelRoute>;
@@ -494,7 +510,8 @@ requests! {
         /// The user accepts what the change would be refused for.
         force: bool,
     } -> Review;
-    /// The volumes that must be moved off this node before it is drained, because replicas are bound to them.
+    /// The volumes that must be moved off this node before it is drained, because replicas are
+    /// bound to them.
     ListHeldVolumes(NodeId) -> Vec<Volume>;
     /// Makes a [one-off task](crate::one_off) of a service.
     CreateOneOff {
@@ -522,7 +539,8 @@ requests! {
         /// How long the node stays out after that, unless its daemon restarts.
         hold: std::time::Duration,
     } -> LeaveProgress;
-    /// [`LeaveEntrance`] for the calling node, which may be a worker, and whose proxy is about to stop.
+    /// [`LeaveEntrance`] for the calling node, which may be a worker, and whose proxy is about to
+    /// stop.
     LeaveForShutdown -> LeaveProgress;
     /// The names of the routes, with their DNS records.
     GetDnsRecords -> crate::dns_name::RecordsView;
@@ -530,7 +548,8 @@ requests! {
     AdoptDnsName(crate::route::Host) -> ();
     /// Says what data this node holds, and what becomes of it if another machine takes its place.
     PlanReplacement(NodeId) -> Replacement;
-    /// For which platforms each of these images is built, and where, if the calling node leads the builds.
+    /// For which platforms each of these images is built, and where, if the calling node leads the
+    /// builds.
     PlanBuilds(Vec<WantedBuild>) -> Vec<BuildPlan>;
     ChangeAudit(crate::audit::AuditChange) -> ();
     /// The daemon of a manager says that it has audit records, and what trouble it has with them.
@@ -563,8 +582,8 @@ requests! {
         /// Any other kind of identity is refused.
         only_token: bool,
     } -> ();
-    /// Trades an invitation for a certificate. The answer has only that credential. A manager asks this as root, for a
-    /// stranger.
+    /// Trades an invitation for a certificate. The answer has only that credential. A manager asks
+    /// this as root, for a stranger.
     RedeemInvitation {
         invitation: CredentialDigest,
         certificate: CredentialDigest,
@@ -573,8 +592,8 @@ requests! {
     } -> IdentityView;
     /// Stores the code of a link with which the caller logs a browser in.
     CreateBrowserLink(CredentialDigest) -> ();
-    /// Trades the code of a link for a session, which ends with the credential that has made the link at the latest. A
-    /// manager asks this as root, for a stranger.
+    /// Trades the code of a link for a session, which ends with the credential that has made the
+    /// link at the latest. A manager asks this as root, for a stranger.
     RedeemBrowserLink {
         link: CredentialDigest,
         session: CredentialDigest,
@@ -586,7 +605,8 @@ requests! {
         name: String,
         id: CredentialId,
     } -> ();
-    /// Succeeds if the caller may run commands in this task, copy its files and reach its ports. Nothing is written.
+    /// Succeeds if the caller may run commands in this task, copy its files and reach its ports.
+    /// Nothing is written.
     MayEnter(TaskId) -> ();
     /// The settings of the access port, and the ways to it.
     GetAccessPort -> crate::access::port::PortView;
@@ -595,7 +615,8 @@ requests! {
         number: Option<u16>,
         name: Option<crate::route::Host>,
         removes_name: bool,
-        /// DER of a root. If the port still has that one, it gets another. So a repeated request replaces it only once.
+        /// DER of a root. If the port still has that one, it gets another. So a repeated request
+        /// replaces it only once.
         retired_root: Option<Vec<u8>>,
     } -> ();
     /// Closes the access port, and keeps its settings.
@@ -617,7 +638,8 @@ requests! {
         /// The caller chooses the id, so that a repeated request adds only one provider.
         id: crate::id::ProviderId,
         spec: Box<crate::access::oidc::ProviderSpec>,
-        /// A provider with this name, issuer and purpose gets the other settings, and keeps its users.
+        /// A provider with this name, issuer and purpose gets the other settings, and keeps its
+        /// users.
         replace: bool,
     } -> ();
     /// Removes a provider, and returns what the admin should know about that.
@@ -626,7 +648,8 @@ requests! {
         /// Its users are removed too. Otherwise it must have none.
         force: bool,
     } -> Vec<String>;
-    /// Opens a session for the identity whose rule a token meets. A manager asks this as root, for a stranger.
+    /// Opens a session for the identity whose rule a token meets. A manager asks this as root, for
+    /// a stranger.
     LogInByProvider {
         token: Box<crate::access::oidc::VerifiedToken>,
         /// Only the identity with this name is tried.

@@ -27,7 +27,8 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of items in one frame of a list that is sent to another node.
 pub const PAGE_ITEMS_MAX: usize = 500;
 
-/// A page that holds this many encoded bytes is closed, so that no frame passes the transport's bound.
+/// A page that holds this many encoded bytes is closed, so that no frame passes the transport's
+/// bound.
 const PAGE_BYTES_TARGET: usize = 2 << 20;
 
 /// One frame of any response.
@@ -116,7 +117,8 @@ pub trait Response: Sized {
 
     fn into_frames(self) -> Vec<ControlResponse>;
 
-    /// Reverses [`Self::into_frames`]. The closing [`ControlResponse::End`] of a list may be left out.
+    /// Reverses [`Self::into_frames`]. The closing [`ControlResponse::End`] of a list may be left
+    /// out.
     ///
     /// # Errors
     /// The frames are missing, or carry another type.
@@ -162,8 +164,8 @@ macro_rules! lists {
         })*
 
         impl ControlResponse {
-            /// Splits a list into frames that the transport takes. That encodes each item, so an answer that stays in
-            /// its process is not split.
+            /// Splits a list into frames that the transport takes. That encodes each item, so an
+            /// answer that stays in its process is not split.
             pub fn into_pages(self) -> Vec<Self> {
                 match self {
                     $(Self::$variant(items) => pages(items, Self::$variant),)*

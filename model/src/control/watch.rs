@@ -6,8 +6,9 @@ use crate::{Network, NetworkId, Secret, ServiceId, Task, Version, Volume};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Asks a manager to watch its own store. Frames of `Result<WatchEvent, RpcError>` follow until either side ends the
-/// stream. The default asks for no objects, and gets only [`WatchEvent::Synced`].
+/// Asks a manager to watch its own store. Frames of `Result<WatchEvent, RpcError>` follow until
+/// either side ends the stream. The default asks for no objects, and gets only
+/// [`WatchEvent::Synced`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WatchRequest {
     pub kinds: BTreeSet<WatchKind>,
@@ -36,7 +37,8 @@ pub enum WatchStart {
     Now,
     /// The watch begins with all existing objects.
     Snapshot,
-    /// With the changes after a [`WatchEvent::Synced`] of any manager. If they are no longer known, with all objects.
+    /// With the changes after a [`WatchEvent::Synced`] of any manager. If they are no longer known,
+    /// with all objects.
     After(Version),
 }
 
@@ -45,7 +47,8 @@ pub enum WatchStart {
 pub enum WatchEvent {
     /// The receiver must forget all objects. Those that exist follow.
     Reset,
-    /// A service without its history. It is also sent when one of its tasks changes, because its counts may have.
+    /// A service without its history. It is also sent when one of its tasks changes, because its
+    /// counts may have.
     Service(Box<ServiceView>),
     /// A task, and the networks that it has addresses in.
     Task(Box<Task>, BTreeMap<NetworkId, Network>),

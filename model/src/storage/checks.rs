@@ -78,7 +78,8 @@ impl Share {
     /// A pack has about 16 MiB, so this is about 1 GiB.
     const PACKS_MAX: usize = 64;
 
-    /// The share to read in a repository with this many packs. Only the share that was damaged can show that it is mended.
+    /// The share to read in a repository with this many packs. Only the share that was damaged can
+    /// show that it is mended.
     pub fn after(last: Option<&CheckVerdict>, packs: usize) -> Self {
         let parts = u16::try_from(packs.div_ceil(Self::PACKS_MAX)).unwrap_or(u16::MAX);
         let of = parts.clamp(Self::PARTS_MIN, Self::PARTS_MAX);
@@ -153,7 +154,8 @@ impl Checks {
 }
 
 impl StateRehearsals {
-    /// When the next rehearsal is due, if the last backup was finished at `backed_up_at`. `None`: they are turned off.
+    /// When the next rehearsal is due, if the last backup was finished at `backed_up_at`. `None`:
+    /// they are turned off.
     pub fn due_at(
         &self,
         every: Option<Duration>,
@@ -175,7 +177,8 @@ fn period(every: Option<Duration>, default: Duration) -> Option<Duration> {
     Some(every.unwrap_or(default)).filter(|period| !period.is_zero())
 }
 
-/// The end of a wait that has begun at `start`. A start far ahead is from a clock that was wrong, and causes no wait.
+/// The end of a wait that has begun at `start`. A start far ahead is from a clock that was wrong,
+/// and causes no wait.
 fn after(start: Timestamp, wait: Duration, now: Timestamp) -> Timestamp {
     if start.since(now) > HOUR { now } else { start.plus(wait) }
 }

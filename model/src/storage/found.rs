@@ -1,7 +1,8 @@
 //! What the disks know about volumes, which may be more than the leader's record.
 //!
-//! A node stamps the data of each volume with its id and its epoch. The record can fall behind the stamps: the cluster's
-//! state was restored from a backup, or a machine has left and joined as a new node. See docs/explanations/volumes.md.
+//! A node stamps the data of each volume with its id and its epoch. The record can fall behind the
+//! stamps: the cluster's state was restored from a backup, or a machine has left and joined as a
+//! new node. See docs/explanations/volumes.md.
 
 use crate::VolumeId;
 use serde::{Deserialize, Serialize};
@@ -24,27 +25,33 @@ pub struct FoundData {
 /// What the leader keeps of a node's reports about its disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeData {
-    /// The cluster was recovered, and the node has not reported its stamps since, nor was it declared off.
+    /// The cluster was recovered, and the node has not reported its stamps since, nor was it
+    /// declared off.
     pub owes_report: bool,
     /// The data that no volume's record accounts for.
     pub strays: Vec<FoundData>,
 }
 
-/// Why the leader does not trust its record of a volume. It then starts and stops none of the volume's tasks.
+/// Why the leader does not trust its record of a volume. It then starts and stops none of the
+/// volume's tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Doubt {
-    /// The record is from a recovered state. It counts again once all nodes have reported, if none has newer data.
+    /// The record is from a recovered state. It counts again once all nodes have reported, if none
+    /// has newer data.
     Recovered,
-    /// The recovered state did not have the volume, and the record was made from a stamp. Only the operator confirms it.
+    /// The recovered state did not have the volume, and the record was made from a stamp. Only the
+    /// operator confirms it.
     Unknown,
 }
 
-/// The tasks that a node neither starts nor stops for the leader, whether its assignments list them or not.
+/// The tasks that a node neither starts nor stops for the leader, whether its assignments list them
+/// or not.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Standstill {
     /// Those that mount a volume with one of these names.
     pub volumes: BTreeSet<String>,
-    /// Also each task with a named volume that the assignments don't list, because the node owes its report.
+    /// Also each task with a named volume that the assignments don't list, because the node owes
+    /// its report.
     pub keeps_unlisted: bool,
 }
 

@@ -1,7 +1,8 @@
 //! The backups that the cluster knows a volume to have made.
 //!
-//! A repository is no witness: other clusters may share it, and each node that has its credentials can write any tags
-//! and any time into it. So a restore compares the repository's list with this record.
+//! A repository is no witness: other clusters may share it, and each node that has its credentials
+//! can write any tags and any time into it. So a restore compares the repository's list with this
+//! record.
 
 use super::listed::ListedBackup;
 use crate::codec::Added;
@@ -11,7 +12,8 @@ use serde::{Deserialize, Serialize};
 /// The most backups in a [`BackupHistory`].
 pub const KNOWN_BACKUPS_MAX: usize = 128;
 
-/// The digits of a snapshot's id that are kept. Old versions of restic report only [`SNAPSHOT_DIGITS_MIN`].
+/// The digits of a snapshot's id that are kept. Old versions of restic report only
+/// [`SNAPSHOT_DIGITS_MIN`].
 const SNAPSHOT_DIGITS_MAX: usize = 16;
 const SNAPSHOT_DIGITS_MIN: usize = 8;
 
@@ -22,7 +24,8 @@ pub struct BackupHistory {
     pub known: Vec<KnownBackup>,
     /// There may be backups from before the first of `known`.
     pub is_partial: bool,
-    /// The volume whose backup this one has got before it made any. That backup counts as its first.
+    /// The volume whose backup this one has got before it made any. That backup counts as its
+    /// first.
     pub origin: Option<Origin>,
 }
 
@@ -33,7 +36,8 @@ pub struct KnownBackup {
     pub snapshot: String,
     /// Its data is not newer than this, by the leader's clock.
     pub at: Timestamp,
-    /// The size of its files, as the node that made it has reported. Before restic 0.17 a repository does not list that.
+    /// The size of its files, as the node that made it has reported. Before restic 0.17 a
+    /// repository does not list that.
     #[serde(default, with = "Added::<9, 870>")]
     pub size_bytes: Option<u64>,
 }

@@ -1,4 +1,5 @@
-//! The settings and records about stored data that several objects hold: a volume, a service's spec, a node and the cluster.
+//! The settings and records about stored data that several objects hold: a volume, a service's
+//! spec, a node and the cluster.
 //!
 //! They know none of those objects. Other crates find them in [`crate::volume`].
 

@@ -28,7 +28,8 @@ pub const COPIES_MAX: u8 = 4;
 pub struct VolumePolicy {
     pub backup: Option<BackupPolicy>,
     pub copies: Option<CopyPolicy>,
-    /// The volume stands apart: its data need not be of the same instant as that of the other volumes of its tasks.
+    /// The volume stands apart: its data need not be of the same instant as that of the other
+    /// volumes of its tasks.
     #[serde(default, with = "Setting::<9, 1>")]
     pub apart: bool,
     #[serde(default, with = "Setting::<9, 80>")]
@@ -36,8 +37,8 @@ pub struct VolumePolicy {
     /// No second task or container may write the volume while one does.
     #[serde(default, with = "Setting::<9, 60>")]
     pub one_writer: bool,
-    /// What a service's declaration turns off. Whatever else it leaves out stays as the volume has it. A volume's own
-    /// policy has nothing here.
+    /// What a service's declaration turns off. Whatever else it leaves out stays as the volume has
+    /// it. A volume's own policy has nothing here.
     #[serde(default, with = "Setting::<9, 61>")]
     pub off: BTreeSet<Protection>,
 }
@@ -63,7 +64,8 @@ impl VolumePolicy {
         self.copies.is_some() || matches!(self.snapshots, Snapshots::On { .. })
     }
 
-    /// The data that the volume's images must hold. If copies and snapshots both name a size, the greater counts.
+    /// The data that the volume's images must hold. If copies and snapshots both name a size, the
+    /// greater counts.
     pub fn image_size_bytes(&self) -> Option<u64> {
         let for_snapshots = match self.snapshots {
             Snapshots::On { size_bytes } => size_bytes,
@@ -115,7 +117,8 @@ impl Protection {
         }
     }
 
-    /// Gives `to` this part as `from` has it, or lacks it. A part within another is set only if `to` has that other.
+    /// Gives `to` this part as `from` has it, or lacks it. A part within another is set only if
+    /// `to` has that other.
     pub fn copy(self, from: &VolumePolicy, to: &mut VolumePolicy) {
         match self {
             Self::Backups => to.backup.clone_from(&from.backup),
@@ -143,10 +146,12 @@ impl Protection {
     }
 }
 
-/// Whether a volume is stored on btrfs even without copies, so that backups and moves can use snapshots.
+/// Whether a volume is stored on btrfs even without copies, so that backups and moves can use
+/// snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Snapshots {
-    /// Nothing was said. A declaration leaves the volume as it is, and the end of copies turns snapshots on.
+    /// Nothing was said. A declaration leaves the volume as it is, and the end of copies turns
+    /// snapshots on.
     #[default]
     Unset,
     Off,
@@ -159,9 +164,11 @@ pub enum Snapshots {
 /// A repository of restic, and the secret that opens it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repository {
-    /// As restic writes it: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on the node.
+    /// As restic writes it: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on the
+    /// node.
     pub location: String,
-    /// The name of a secret, whose content is read by [`crate::volume::credentials::Credentials::parse`].
+    /// The name of a secret, whose content is read by
+    /// [`crate::volume::credentials::Credentials::parse`].
     pub secret: String,
 }
 
@@ -172,14 +179,17 @@ pub struct BackupPolicy {
     /// `None`: only when the user asks.
     pub schedule: Option<Schedule>,
     pub keep: Retention,
-    /// The longest time for which the volume's containers are frozen. A backup that needs longer fails. Zero: they
-    /// are never frozen, and the files are read as they are, which suits a dump that [`Self::before`] has written.
+    /// The longest time for which the volume's containers are frozen. A backup that needs longer
+    /// fails. Zero: they are never frozen, and the files are read as they are, which suits a dump
+    /// that [`Self::before`] has written.
     pub pause_max: Duration,
     /// A shell command that runs in the task first. If it fails, so does the backup.
     pub before: Option<String>,
-    /// A shell command that runs in the task once the files have been read, whether that worked or not.
+    /// A shell command that runs in the task once the files have been read, whether that worked or
+    /// not.
     pub after: Option<String>,
-    /// A shell command that proves a restored backup to be good, in the image of a service that mounts the volume.
+    /// A shell command that proves a restored backup to be good, in the image of a service that
+    /// mounts the volume.
     #[serde(default, with = "Setting::<9, 48>")]
     pub verify: Option<String>,
     /// The time between two such rehearsals. `None`: a day.
@@ -188,7 +198,8 @@ pub struct BackupPolicy {
     /// The time between two checks of the repository. Zero: only on request.
     #[serde(default, with = "Setting::<9, 21>")]
     pub check_every: Option<Duration>,
-    /// A smaller backup is too small to be trusted. `None`: one that is empty, or far smaller than the one before.
+    /// A smaller backup is too small to be trusted. `None`: one that is empty, or far smaller than
+    /// the one before.
     #[serde(default, with = "Setting::<9, 22>")]
     pub size_bytes_min: Option<u64>,
 }
@@ -209,7 +220,8 @@ pub struct ClusterBackupPolicy {
     pub verify_every: Option<Duration>,
 }
 
-/// How many backups are kept, as with `restic forget`. If all counts are zero, none is ever removed.
+/// How many backups are kept, as with `restic forget`. If all counts are zero, none is ever
+/// removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Retention {
     pub last: u32,
@@ -237,10 +249,12 @@ pub struct CopyPolicy {
     pub count: u8,
     /// The time between two snapshots.
     pub every: Duration,
-    /// The data that a btrfs image must hold, on nodes whose data root is not btrfs. Without it such nodes can't have the volume.
+    /// The data that a btrfs image must hold, on nodes whose data root is not btrfs. Without it
+    /// such nodes can't have the volume.
     pub size_bytes: Option<u64>,
     /// The most that the holder sends for this volume, to all copies together.
     pub bytes_per_second_max: Option<u64>,
-    /// The leader fails over by itself to a copy that is at most this old. The volume's tasks are then fenced.
+    /// The leader fails over by itself to a copy that is at most this old. The volume's tasks are
+    /// then fenced.
     pub failover_within: Option<Duration>,
 }

@@ -1,4 +1,5 @@
-//! Rehearsals: a backup is restored into spare volumes, and the user's command proves that the data is good.
+//! Rehearsals: a backup is restored into spare volumes, and the user's command proves that the data
+//! is good.
 
 use crate::{NodeId, OperationId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -7,7 +8,8 @@ use std::time::Duration;
 /// The default of [`super::policy::BackupPolicy::verify_every`].
 pub const VERIFY_EVERY_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
 
-/// The rehearsals of a volume with its present command and repository. All times are by the leader's clock.
+/// The rehearsals of a volume with its present command and repository. All times are by the
+/// leader's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Rehearsals {
     /// When the leader first had both the command and a backup.
@@ -58,7 +60,8 @@ pub enum RehearsalOutcome {
     Passed(String),
     /// The backup did not come back, or the command has failed on it.
     Failed(String),
-    /// The node lacks something, such as room or a way to the repository. That says nothing about the backup.
+    /// The node lacks something, such as room or a way to the repository. That says nothing about
+    /// the backup.
     Unfit(String),
 }
 

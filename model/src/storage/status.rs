@@ -19,15 +19,18 @@ pub struct VolumeStatus {
     pub layout: Layout,
     /// The nodes that the leader has chosen for standby copies.
     pub copies: Vec<StandbyCopy>,
-    /// A copy from before this time does not count, because a restore or a reset has replaced its data since.
+    /// A copy from before this time does not count, because a restore or a reset has replaced its
+    /// data since.
     pub history_began_at: Timestamp,
     /// Why the volume is not as its policy or its operation asks, and what would help.
     pub problem: Option<String>,
-    /// The data of this epoch is not in place yet. This keeps the volume closed when an operation fails that had no
-    /// data to go back to: the first restore of a new volume, or one that replaced an unfinished switch.
+    /// The data of this epoch is not in place yet. This keeps the volume closed when an operation
+    /// fails that had no data to go back to: the first restore of a new volume, or one that
+    /// replaced an unfinished switch.
     pub awaits_data: bool,
-    /// The holder has acknowledged, in this epoch, that it fences every task of the volume. Only then may the leader
-    /// fail over by itself. Users see [`Self::failover_verdict`], which also asks for all else that a failover needs.
+    /// The holder has acknowledged, in this epoch, that it fences every task of the volume. Only
+    /// then may the leader fail over by itself. Users see [`Self::failover_verdict`], which also
+    /// asks for all else that a failover needs.
     pub is_failover_armed: bool,
     pub backups: Backups,
     /// The replacement of the data that is under way. There is one at a time.
@@ -36,12 +39,13 @@ pub struct VolumeStatus {
     pub last_operation: Option<Outcome>,
     /// Data of earlier epochs that is still on a node.
     pub former: Vec<FormerData>,
-    /// The other volumes of its group, sorted: tasks write them together with this one, so their data is useful only as
-    /// of one instant. The list stays when the services are removed.
+    /// The other volumes of its group, sorted: tasks write them together with this one, so their
+    /// data is useful only as of one instant. The list stays when the services are removed.
     #[serde(default, with = "Added::<9, 2>")]
     pub together: Vec<VolumeId>,
-    /// Whether the leader would fail over if the holder were lost now, or why not. It depends on the time and on other
-    /// objects, so it is never stored: a manager fills it in when it answers, for a volume that asks for failover.
+    /// Whether the leader would fail over if the holder were lost now, or why not. It depends on
+    /// the time and on other objects, so it is never stored: a manager fills it in when it answers,
+    /// for a volume that asks for failover.
     #[serde(default, with = "Added::<9, 4>")]
     pub failover_verdict: Option<Result<(), ReportedError>>,
     /// The last failover, until somebody has acknowledged it.
@@ -57,15 +61,17 @@ pub struct VolumeStatus {
     /// The record may be older than what the disks have.
     #[serde(default, with = "Setting::<9, 11>")]
     pub doubt: Option<Doubt>,
-    /// A copy that was made in an earlier epoch does not count either. Unlike [`Self::history_began_at`], this holds whatever
-    /// the clocks do. It is 0 if the data was last replaced under 0.1.0, or never.
+    /// A copy that was made in an earlier epoch does not count either. Unlike
+    /// [`Self::history_began_at`], this holds whatever the clocks do. It is 0 if the data was last
+    /// replaced under 0.1.0, or never.
     #[serde(default, with = "Added::<9, 483>")]
     pub history_first_epoch: u64,
-    /// The volume goes with the preview that has made it. Its present data is then listed in [`Self::former`] too, and the
-    /// record is removed when that list has nothing more to discard.
+    /// The volume goes with the preview that has made it. Its present data is then listed in
+    /// [`Self::former`] too, and the record is removed when that list has nothing more to discard.
     #[serde(default, with = "Setting::<9, 763>")]
     pub is_discarded: bool,
-    /// It is a preview's volume, and has had data that the preview may not have made. It then never goes with the preview.
+    /// It is a preview's volume, and has had data that the preview may not have made. It then never
+    /// goes with the preview.
     #[serde(default, with = "Setting::<9, 820>")]
     pub has_foreign_data: bool,
     /// A deployer may have set one of the commands of the volume's backups.
@@ -74,7 +80,8 @@ pub struct VolumeStatus {
     /// The holder says that it does not have the data.
     #[serde(default, with = "Added::<9, 933>")]
     pub is_data_missing: bool,
-    /// For a volume that fails over by itself: the paths that its tasks bind, and so need on a standby.
+    /// For a volume that fails over by itself: the paths that its tasks bind, and so need on a
+    /// standby.
     #[serde(default, with = "Added::<9, 934>")]
     pub binds: Vec<String>,
     /// The standbys that lack one of those paths, each with the first such path.
@@ -91,7 +98,8 @@ pub struct PastFailover {
     pub at: Timestamp,
     /// The holder before it.
     pub from: NodeId,
-    /// The time of the copy that the volume went on with. `None`: it stands apart, had no copy, and went on empty.
+    /// The time of the copy that the volume went on with. `None`: it stands apart, had no copy, and
+    /// went on empty.
     pub as_of: Option<Timestamp>,
 }
 
@@ -133,12 +141,13 @@ pub enum Layout {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandbyCopy {
     pub node_id: NodeId,
-    /// Everything that was written before this time is on that node's disk. `None`: the node has no whole copy yet.
+    /// Everything that was written before this time is on that node's disk. `None`: the node has no
+    /// whole copy yet.
     pub as_of: Option<Timestamp>,
     /// Why the copy does not advance.
     pub problem: Option<String>,
-    /// The snapshots that the node has, the one of [`Self::as_of`] first. Snapshots of several volumes are of one
-    /// instant if, and only if, their ids are equal.
+    /// The snapshots that the node has, the one of [`Self::as_of`] first. Snapshots of several
+    /// volumes are of one instant if, and only if, their ids are equal.
     #[serde(default, with = "Added::<9, 6>")]
     pub snapshots: Vec<u128>,
 }
@@ -162,7 +171,8 @@ pub struct Backups {
     /// When the leader began the first backup of a volume whose backups a service has declared.
     #[serde(default, with = "Added::<9, 27>")]
     pub first_tried_at: Option<Timestamp>,
-    /// The backup that the user has last cancelled, unless the one before it had failed. It is not tried again.
+    /// The backup that the user has last cancelled, unless the one before it had failed. It is not
+    /// tried again.
     #[serde(default, with = "Added::<9, 28>")]
     pub cancelled: Option<OperationId>,
 }
@@ -170,7 +180,8 @@ pub struct Backups {
 /// What came before the backups that are too small.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Shrinkage {
-    /// The last backup that was large enough, which is not removed meanwhile. `None`: there was none.
+    /// The last backup that was large enough, which is not removed meanwhile. `None`: there was
+    /// none.
     pub good_snapshot: Option<String>,
     pub good_size_bytes: u64,
 }
@@ -181,7 +192,8 @@ const COLLAPSE_FACTOR: u64 = 4;
 const COLLAPSIBLE_BYTES_MIN: u64 = 4 << 10;
 
 impl Shrinkage {
-    /// Completes "the backup …" for one of this size, with the way out. `size_bytes_min` is that of the policy.
+    /// Completes "the backup …" for one of this size, with the way out. `size_bytes_min` is that of
+    /// the policy.
     pub fn describe(&self, size_bytes: u64, size_bytes_min: Option<u64>) -> String {
         let trouble = match size_bytes_min {
             _ if size_bytes == 0 => "is empty",
@@ -197,7 +209,8 @@ impl Shrinkage {
 }
 
 impl Backups {
-    /// What [`Self::shrinkage`] is after a backup of this size. `size_bytes_min` is that of the policy.
+    /// What [`Self::shrinkage`] is after a backup of this size. `size_bytes_min` is that of the
+    /// policy.
     pub fn shrinkage_after(
         &self,
         size_bytes: u64,
@@ -252,10 +265,12 @@ pub struct MadeBackup {
     pub pause: Duration,
     /// Trouble that left the backup good, such as a failure to remove old ones.
     pub warning: Option<String>,
-    /// Why it is not of one instant with the backups of the other volumes of its group, although their settings allow that.
+    /// Why it is not of one instant with the backups of the other volumes of its group, although
+    /// their settings allow that.
     #[serde(default, with = "Added::<9, 29>")]
     pub split: Option<String>,
-    /// The repository of the earlier backups was not found, so this is the first backup in a new one.
+    /// The repository of the earlier backups was not found, so this is the first backup in a new
+    /// one.
     #[serde(default, with = "Added::<9, 931>")]
     pub lacks_earlier: bool,
 }
@@ -284,11 +299,13 @@ pub struct Failure {
     pub reason: String,
 }
 
-/// A replacement of a volume's data: a move, a conversion, a restore, a failover, a reset or an adoption.
+/// A replacement of a volume's data: a move, a conversion, a restore, a failover, a reset or an
+/// adoption.
 ///
-/// All of them *stage* the new data on the target beside whatever is there, and then *switch* to it by one entry of the
-/// log, which names the new holder and raises the epoch. Before the switch an operation can end without a trace. After
-/// it, the operation can only be finished, or be replaced by another.
+/// All of them *stage* the new data on the target beside whatever is there, and then *switch* to it
+/// by one entry of the log, which names the new holder and raises the epoch. Before the switch an
+/// operation can end without a trace. After it, the operation can only be finished, or be replaced
+/// by another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     pub id: OperationId,
@@ -299,12 +316,15 @@ pub struct Operation {
     pub started_at: Timestamp,
     /// When the volume's tasks were told to stop.
     pub stopped_at: Option<Timestamp>,
-    /// The holder does not answer and its tasks were given up, by the operator's word or after their fence.
+    /// The holder does not answer and its tasks were given up, by the operator's word or after
+    /// their fence.
     pub is_holder_off: bool,
-    /// For [`DataSource::Copy`]: the snapshot that the volumes of a group have in common. `None`: the newest.
+    /// For [`DataSource::Copy`]: the snapshot that the volumes of a group have in common. `None`:
+    /// the newest.
     #[serde(default, with = "Setting::<9, 7>")]
     pub snapshot: Option<u128>,
-    /// The epoch after the switch, if that must skip some that a disk has and the record does not know.
+    /// The epoch after the switch, if that must skip some that a disk has and the record does not
+    /// know.
     #[serde(default, with = "Setting::<9, 12>")]
     pub next_epoch: Option<u64>,
 }
@@ -312,7 +332,8 @@ pub struct Operation {
 /// Where the data of an [`Operation`] comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataSource {
-    /// The holder's data. With the holder as the target, this converts the volume to another [`Layout`].
+    /// The holder's data. With the holder as the target, this converts the volume to another
+    /// [`Layout`].
     Holder,
     /// The target's standby copy.
     Copy,
@@ -346,7 +367,8 @@ pub enum Step {
     Staging,
     /// The tasks stop. From here on no task gets the volume.
     Stopping,
-    /// No task runs. The holder sends the last difference, which is verified. Only [`DataSource::Holder`] has this step.
+    /// No task runs. The holder sends the last difference, which is verified. Only
+    /// [`DataSource::Holder`] has this step.
     Finishing,
     /// The switch is made. The new holder puts the staged data in place.
     Activating,
@@ -375,7 +397,8 @@ pub struct FormerData {
     pub fate: Fate,
     /// The local volume as which the node has set it aside. `None`: the node has not done so yet.
     pub aside_as: Option<String>,
-    /// The start of the operation that replaced it. The data of several volumes with the same time is of one instant.
+    /// The start of the operation that replaced it. The data of several volumes with the same time
+    /// is of one instant.
     #[serde(default, with = "Added::<9, 13>")]
     pub replaced_at: Option<Timestamp>,
 }

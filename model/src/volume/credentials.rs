@@ -9,7 +9,8 @@ pub const PASSWORD: &str = "RESTIC_PASSWORD";
 /// The variable with a line of `known_hosts` for an SFTP server.
 pub const SSH_KNOWN_HOSTS: &str = "SSH_KNOWN_HOSTS";
 
-/// The variables that a secret may set. Others, such as `RESTIC_PASSWORD_COMMAND`, would run programs on the node.
+/// The variables that a secret may set. Others, such as `RESTIC_PASSWORD_COMMAND`, would run
+/// programs on the node.
 pub const VARIABLES: [&str; 6] = [
     PASSWORD,
     "AWS_ACCESS_KEY_ID",
@@ -28,7 +29,8 @@ pub struct Credentials {
     pub ssh_key: Option<Redacted<String>>,
 }
 
-/// A secret holds no credentials. The message is stored and shown, so it tells nothing about the content.
+/// A secret holds no credentials. The message is stored and shown, so it tells nothing about the
+/// content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "it needs a line {PASSWORD}=…, and each line must be NAME=VALUE with one of {}",

@@ -1,7 +1,7 @@
 //! The stream about volumes between a node and the leader ([`crate::rpc::Method::VolumeFeed`]).
 //!
-//! Both sides send their whole state, at the start and after each change, so a lost message or a new leader needs no
-//! repair. A node works out what to do from the [`Volume`]s alone.
+//! Both sides send their whole state, at the start and after each change, so a lost message or a
+//! new leader needs no repair. A node works out what to do from the [`Volume`]s alone.
 
 pub use crate::storage::listed::ListedBackup;
 
@@ -22,7 +22,8 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// All volumes that concern a node: it is their holder, has a copy or former data, or is the target of an operation.
+/// All volumes that concern a node: it is their holder, has a copy or former data, or is the target
+/// of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeOrders {
     /// The version of the store. A node ignores orders that are older than those that it has.
@@ -38,8 +39,9 @@ pub struct VolumeOrder {
     pub peers: Vec<Peer>,
     /// Only for the holder while a backup or a check is wanted.
     pub backup_credentials: Option<Credentials>,
-    /// This backup may create its repository. Of those that are wanted for one location only one may, because two
-    /// runs of `restic init` at once leave a repository with keys that don't open it.
+    /// This backup may create its repository. Of those that are wanted for one location only one
+    /// may, because two runs of `restic init` at once leave a repository with keys that don't open
+    /// it.
     pub may_create_repository: bool,
     /// Only for the target while it stages a backup.
     pub restore_credentials: Option<Credentials>,
@@ -106,30 +108,37 @@ pub struct Peer {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VolumeReports {
     pub reports: Vec<VolumeReport>,
-    /// All data on its disk that has a stamp or was set aside. `None`: as in the last frame that had it.
+    /// All data on its disk that has a stamp or was set aside. `None`: as in the last frame that
+    /// had it.
     #[serde(default, with = "Added::<9, 15>")]
     pub found: Option<Vec<FoundData>>,
 }
 
 /// What a node has done about one of its orders. A node sends a list of these, one for each order.
 ///
-/// The leader believes each field only of the node whose part it is, and only for the volume's present epoch.
+/// The leader believes each field only of the node whose part it is, and only for the volume's
+/// present epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeReport {
     pub volume_id: VolumeId,
     /// The epoch of the order that this answers.
     pub epoch: u64,
-    /// From the holder, once the data of this epoch is in place. This ends [`super::Step::Activating`].
+    /// From the holder, once the data of this epoch is in place. This ends
+    /// [`super::Step::Activating`].
     pub held: Option<Held>,
-    /// From a node with a standby copy: how long ago the moment of its newest whole copy was, rounded up.
+    /// From a node with a standby copy: how long ago the moment of its newest whole copy was,
+    /// rounded up.
     pub copy_age: Option<Duration>,
     /// From a node with a standby copy: why it does not advance.
     pub copy_problem: Option<String>,
-    /// From the target of an operation. A holder that sends the data may report [`Progress::Failed`] too.
+    /// From the target of an operation. A holder that sends the data may report
+    /// [`Progress::Failed`] too.
     pub operation: Option<(OperationId, Progress)>,
-    /// The node's former data, by its epoch: the name of the local volume, or `None` if there is no such data any more.
+    /// The node's former data, by its epoch: the name of the local volume, or `None` if there is no
+    /// such data any more.
     pub former: Vec<(u64, Option<String>)>,
-    /// From a node with a standby copy: the ids of its snapshots, the newest first. There are two at most.
+    /// From a node with a standby copy: the ids of its snapshots, the newest first. There are two
+    /// at most.
     #[serde(default, with = "Added::<9, 8>")]
     pub copy_snapshots: Vec<u128>,
     /// From the node that rehearses a backup, once it has removed the spare volumes again.
@@ -141,7 +150,8 @@ pub struct VolumeReport {
     /// From a node with a standby copy: the epoch in which it was made. 0.1.0 does not record that.
     #[serde(default, with = "Added::<9, 484>")]
     pub copy_epoch: Option<u64>,
-    /// From a node with a standby copy: the first of the paths in the volume's `status.binds` that it lacks.
+    /// From a node with a standby copy: the first of the paths in the volume's `status.binds` that
+    /// it lacks.
     #[serde(default, with = "Added::<9, 936>")]
     pub missing_bind: Option<String>,
     /// From a node with a standby copy: a part of it can't be read.
@@ -154,7 +164,8 @@ pub struct VolumeReport {
 pub struct Held {
     pub layout: Layout,
     pub size_bytes: Option<u64>,
-    /// The order asks for failover, and every running container that mounts the volume has a fencing deadline.
+    /// The order asks for failover, and every running container that mounts the volume has a
+    /// fencing deadline.
     pub is_fenced: bool,
     /// The end of the backup that is wanted, or why it failed.
     pub backup: Option<(OperationId, Result<MadeBackup, ReportedError>)>,
@@ -166,7 +177,8 @@ pub struct Held {
     /// The end of the check of the repository that is wanted, or why it has come to no verdict.
     #[serde(default, with = "Added::<9, 30>")]
     pub check: Option<(OperationId, Result<CheckVerdict, ReportedError>)>,
-    /// It is a preview's volume, and the node has found the data under its name, without the preview's label.
+    /// It is a preview's volume, and the node has found the data under its name, without the
+    /// preview's label.
     #[serde(default, with = "Added::<9, 821>")]
     pub is_foreign: bool,
 }
@@ -182,8 +194,8 @@ pub enum Progress {
     Failed(String),
 }
 
-/// Asks a node for the backups in a repository ([`crate::rpc::Method::ListBackups`]). The answer is a list of
-/// [`ListedBackup`], the oldest first.
+/// Asks a node for the backups in a repository ([`crate::rpc::Method::ListBackups`]). The answer is
+/// a list of [`ListedBackup`], the oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupQuery {
     pub repository: Repository,

@@ -27,7 +27,8 @@ use std::time::Duration;
 /// Maximum length of [`Volume::used_by`].
 pub const USED_BY_MAX: usize = 64;
 
-/// The numbered place of a replica of a service; for a global service the slot is 0 and the node decides.
+/// The numbered place of a replica of a service; for a global service the slot is 0 and the node
+/// decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SlotKey {
     pub service_id: ServiceId,
@@ -35,14 +36,16 @@ pub struct SlotKey {
     pub slot: u64,
 }
 
-/// A slot as the user knows it, such as `db.1`. It stays the same when the service is removed and created again.
+/// A slot as the user knows it, such as `db.1`. It stays the same when the service is removed and
+/// created again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotName {
     pub service: String,
     pub slot: u64,
 }
 
-/// A named volume. Several nodes may each have their own of one name, as those of a global service do.
+/// A named volume. Several nodes may each have their own of one name, as those of a global service
+/// do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     pub id: VolumeId,
@@ -62,14 +65,14 @@ pub struct Volume {
     pub shared: bool,
     /// Slots that run only where this volume is.
     pub bound_slots: BTreeSet<SlotKey>,
-    /// The node has reported that the directory exists. From then on a task that finds it missing is rejected: it
-    /// never gets a silently empty one.
+    /// The node has reported that the directory exists. From then on a task that finds it missing
+    /// is rejected: it never gets a silently empty one.
     pub materialized: bool,
     /// The slots that have used it, including those of removed services; the oldest first.
     pub used_by: Vec<SlotName>,
     pub policy: VolumePolicy,
-    /// What its services last declared in [`crate::ServiceSpec::volumes`]. A declaration is applied when it changes, so
-    /// that it does not undo the user's commands.
+    /// What its services last declared in [`crate::ServiceSpec::volumes`]. A declaration is applied
+    /// when it changes, so that it does not undo the user's commands.
     pub declared: VolumePolicy,
     pub status: VolumeStatus,
     /// Set by the store. Read it with [`Self::stack`].
@@ -137,8 +140,8 @@ impl Volume {
         volume
     }
 
-    /// Those of the `services` that use the volume now: first the bound slots, as in `db.1`, and then the services that
-    /// bind no slot to it.
+    /// Those of the `services` that use the volume now: first the bound slots, as in `db.1`, and
+    /// then the services that bind no slot to it.
     pub fn users<'a>(&self, services: impl IntoIterator<Item = &'a Service>) -> Vec<String> {
         // A name with placeholders is matched by the text before the first of them.
         let is_named = |name: &str| match name.split_once("{{") {
@@ -165,13 +168,14 @@ impl Volume {
         slots
     }
 
-    /// Whether the data is on storage that all nodes reach. This object then stands for one node's way to it, and binds
-    /// no slot.
+    /// Whether the data is on storage that all nodes reach. This object then stands for one node's
+    /// way to it, and binds no slot.
     pub fn is_shared(&self) -> bool {
         self.shared
     }
 
-    /// Whether the data is in the holder's data root, so that it can be moved, copied and backed up.
+    /// Whether the data is in the holder's data root, so that it can be moved, copied and backed
+    /// up.
     pub fn has_local_data(&self) -> bool {
         !self.shared
             && sharing::is_local_driver(&self.driver)
@@ -188,8 +192,8 @@ impl Volume {
             || self.status.operation.as_ref().is_some_and(closes)
     }
 
-    /// Whether its tasks are left as they are, because its record is in doubt. The operator's operation ends that once
-    /// it has to stop them.
+    /// Whether its tasks are left as they are, because its record is in doubt. The operator's
+    /// operation ends that once it has to stop them.
     pub fn stands_still(&self) -> bool {
         let is_stopping = self
             .status
@@ -205,8 +209,8 @@ impl Volume {
         named.unwrap_or(0).max(self.epoch.saturating_add(1))
     }
 
-    /// The nodes that have a copy or former data, are the target of the operation, or rehearse a backup. The holder may
-    /// be among them.
+    /// The nodes that have a copy or former data, are the target of the operation, or rehearse a
+    /// backup. The holder may be among them.
     pub fn guests(&self) -> BTreeSet<NodeId> {
         let copies = self.status.copies.iter().map(|copy| copy.node_id);
         let former = self.status.former.iter().map(|former| former.node_id);
@@ -214,7 +218,8 @@ impl Volume {
         copies.chain(former).chain(target).chain(self.status.rehearsals.node_id()).collect()
     }
 
-    /// The backups that the cluster knows it to have made. That includes a last one from before histories were kept.
+    /// The backups that the cluster knows it to have made. That includes a last one from before
+    /// histories were kept.
     pub fn backup_history(&self) -> history::BackupHistory {
         let mut history = self.status.history.clone();
         if let Some(last) = &self.status.backups.last_success {
@@ -235,8 +240,8 @@ impl Volume {
         self.status.copies.iter().filter_map(|copy| Some((copy.node_id, copy.as_of?)))
     }
 
-    /// Orders the whole copies for a failover. The greatest is the best: any sound copy beats a damaged one, and then the
-    /// newer wins.
+    /// Orders the whole copies for a failover. The greatest is the best: any sound copy beats a
+    /// damaged one, and then the newer wins.
     pub fn copy_rank(&self, node_id: NodeId) -> Option<(bool, Timestamp)> {
         let is_sound = !self.status.damaged_copies.contains(&node_id);
         Some((is_sound, self.whole_copy_on(node_id)?.as_of?))
@@ -252,8 +257,8 @@ impl Volume {
         self.policy.copies.as_ref()?.failover_within
     }
 
-    /// Whether an operation has given the volume its data, or is to. The user then knows it as more than a task's
-    /// directory.
+    /// Whether an operation has given the volume its data, or is to. The user then knows it as more
+    /// than a task's directory.
     pub fn is_made_on_purpose(&self) -> bool {
         self.epoch > 1 || self.status.awaits_data
     }
@@ -286,17 +291,20 @@ impl Volume {
     }
 }
 
-/// The volumes of which a slot must use one, with the reason. `None`: the slot may get a new, empty volume.
+/// The volumes of which a slot must use one, with the reason. `None`: the slot may get a new, empty
+/// volume.
 ///
-/// `volumes` are all volumes of one name in the cluster, and `service` is the name of the slot's service. The slot must
-/// not be bound to any of them. See docs/explanations/task-model.md, "Volumes".
+/// `volumes` are all volumes of one name in the cluster, and `service` is the name of the slot's
+/// service. The slot must not be bound to any of them. See docs/explanations/task-model.md,
+/// "Volumes".
 pub fn claimed<'a>(
     volumes: impl Iterator<Item = &'a Volume> + Clone,
     slot: SlotKey,
     service: &str,
 ) -> Option<(Claim, Vec<&'a Volume>)> {
     let best = volumes.clone().filter_map(|volume| volume.claim_of(slot, service)).min()?;
-    // A global service has a volume on every node. Waiting for each of them would keep a service from growing.
+    // A global service has a volume on every node. Waiting for each of them would keep a service
+    // from growing.
     if best == Claim::SameName && volumes.clone().any(|volume| volume.is_bound_to(slot.service_id))
     {
         return None;

@@ -6,8 +6,9 @@ use crate::{Service, Task, TaskSpec};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// What `declarations`, the [`crate::ServiceSpec::volumes`] of some version of `service`, say about the volume that
-/// `task` mounts by `name`. The task's name has its placeholders filled in, and the service's has not.
+/// What `declarations`, the [`crate::ServiceSpec::volumes`] of some version of `service`, say about
+/// the volume that `task` mounts by `name`. The task's name has its placeholders filled in, and the
+/// service's has not.
 pub fn declaration<'a>(
     declarations: &'a BTreeMap<String, VolumePolicy>,
     service: &Service,
@@ -32,7 +33,8 @@ impl TaskSpec {
         self.named_volumes().filter(|name| self.writes(name))
     }
 
-    /// The paths of the host that it mounts for writing. Sockets are left out, because they hold no data.
+    /// The paths of the host that it mounts for writing. Sockets are left out, because they hold no
+    /// data.
     pub fn written_paths(&self) -> impl Iterator<Item = &str> {
         let writable = self.container.mounts.iter().filter(|mount| !mount.read_only);
         writable.filter_map(|mount| match &mount.kind {
@@ -41,8 +43,9 @@ impl TaskSpec {
         })
     }
 
-    /// The named volume of which an image's `VOLUME` at `path` would cover a part, and the place of that part in the
-    /// volume. A mount of the spec at that very path replaces the image's volume, so there is none then.
+    /// The named volume of which an image's `VOLUME` at `path` would cover a part, and the place of
+    /// that part in the volume. A mount of the spec at that very path replaces the image's volume,
+    /// so there is none then.
     pub fn volume_around(&self, path: &str) -> Option<(&str, PathBuf)> {
         let above =
             self.container.mounts.iter().filter_map(|mount| {

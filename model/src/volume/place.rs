@@ -1,4 +1,5 @@
-//! Where a repository is. Only these three kinds are taken: others, such as `rclone:`, would run programs on a node.
+//! Where a repository is. Only these three kinds are taken: others, such as `rclone:`, would run
+//! programs on a node.
 
 /// Maximum bytes of a repository's location.
 const LOCATION_BYTES_MAX: usize = 1024;

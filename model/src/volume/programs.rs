@@ -12,8 +12,8 @@ pub struct MissingProgram {
     pub package: &'static str,
 }
 
-/// The Debian package that the node lacks to open the repository at `location`. A node that reports no programs, as
-/// those of 0.1.0 do, is not known to lack any.
+/// The Debian package that the node lacks to open the repository at `location`. A node that reports
+/// no programs, as those of 0.1.0 do, is not known to lack any.
 pub fn lacking_package(node: &Node, location: &str) -> Option<&'static str> {
     let programs = node.description.as_ref()?.volumes.programs?;
     if !programs.has_restic {

@@ -1,6 +1,8 @@
-//! The parts of [`crate::control::request::RestoreVolumes`], and the reading of one file of a backup.
+//! The parts of [`crate::control::request::RestoreVolumes`], and the reading of one file of a
+//! backup.
 //!
-//! The leader reads no repository. It names the lists that it needs, and the caller has a node read them and asks again.
+//! The leader reads no repository. It names the lists that it needs, and the caller has a node read
+//! them and asks again.
 
 use super::credentials::Credentials;
 use crate::rpc::RpcError;
@@ -103,8 +105,8 @@ pub enum Decision {
     },
 }
 
-/// Asks a node for one file of a backup ([`crate::rpc::Method::ReadBackup`]). The answer is a row of
-/// `Result<FilePart, RpcError>`.
+/// Asks a node for one file of a backup ([`crate::rpc::Method::ReadBackup`]). The answer is a row
+/// of `Result<FilePart, RpcError>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileQuery {
     pub repository: Repository,

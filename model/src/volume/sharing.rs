@@ -44,8 +44,8 @@ impl Mount {
         !name.is_empty() && (is_global || is_declared(options, labels))
     }
 
-    /// Whether a task writes to the mount's volume and must be the only one to do so, supposing that it is shared.
-    /// `is_alone`: its service has at most one replica.
+    /// Whether a task writes to the mount's volume and must be the only one to do so, supposing
+    /// that it is shared. `is_alone`: its service has at most one replica.
     pub fn has_one_writer(&self, is_alone: bool) -> bool {
         let MountKind::Volume { name, labels, .. } = &self.kind else { return false };
         !self.read_only
@@ -59,13 +59,15 @@ impl Mount {
 }
 
 impl ServiceSpec {
-    /// [`Self::effective_on_partition`] on a node with these plugins, whose scope may make a volume shared.
+    /// [`Self::effective_on_partition`] on a node with these plugins, whose scope may make a volume
+    /// shared.
     pub fn on_partition_with(&self, plugins: &[VolumePlugin]) -> OnPartition {
         let is_fenced = self.one_writer_mounts().any(|mount| mount.is_shared(plugins));
         self.on_partition.unwrap_or(if is_fenced { OnPartition::Stop } else { OnPartition::Keep })
     }
 
-    /// The mounts whose volume, if it is shared, only one task may write. A global service's tasks never move.
+    /// The mounts whose volume, if it is shared, only one task may write. A global service's tasks
+    /// never move.
     pub fn one_writer_mounts(&self) -> impl Iterator<Item = &Mount> {
         self.task.container.mounts.iter().filter(|mount| match self.mode {
             ServiceMode::Replicated { replicas } => mount.has_one_writer(replicas <= 1),

@@ -31,7 +31,8 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How many containers are created or started at a time. More only slow each other down, and heartbeats need a CPU.
+/// How many containers are created or started at a time. More only slow each other down, and
+/// heartbeats need a CPU.
 pub const STARTS_MAX: usize = 8;
 
 /// Announcements that may wait for a session.
@@ -43,8 +44,8 @@ const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a node that is being drained is checked for remaining tasks.
 const EMPTIED_POLL_PERIOD: Duration = Duration::from_millis(50);
 
-/// How long a shutdown waits until the other nodes send no new connections to this one's tasks. It is longer than the
-/// lease for which the managers wait for a node that has just died.
+/// How long a shutdown waits until the other nodes send no new connections to this one's tasks. It
+/// is longer than the lease for which the managers wait for a node that has just died.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a shutdown waits for the managers to store the last statuses.
@@ -57,7 +58,8 @@ const SETTLED_POLL_PERIOD: Duration = Duration::from_millis(10);
 /// The agent's settings and dependencies.
 pub struct AgentOptions {
     pub connector: Arc<dyn Connector>,
-    /// Managers to try before any is known from disk: those that the join named, or this node itself.
+    /// Managers to try before any is known from disk: those that the join named, or this node
+    /// itself.
     pub seeds: Vec<ManagerPeer>,
     /// Where assignments are kept.
     pub disk: Arc<dyn AgentDisk>,
@@ -107,7 +109,8 @@ impl std::fmt::Debug for AgentHandle {
 }
 
 impl Agent {
-    /// Resumes from the record on disk and the containers that actually run, and looks for the leader.
+    /// Resumes from the record on disk and the containers that actually run, and looks for the
+    /// leader.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -183,21 +186,22 @@ impl Agent {
 }
 
 impl AgentHandle {
-    /// Announces that this daemon is restarting and will be back within `duration`. Returns true once the managers have
-    /// extended the lease, and every fenced container has the new deadline.
+    /// Announces that this daemon is restarting and will be back within `duration`. Returns true
+    /// once the managers have extended the lease, and every fenced container has the new deadline.
     pub async fn announce_hold(&self, duration: Duration) -> bool {
         self.announce(Announcement::Hold(duration)).await
             && tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, self.tasks.pass_lease_on()).await
                 == Ok(true)
     }
 
-    /// Reports the end of this node's tasks, whose containers `stop` ends, and says good-bye. No task starts here
-    /// afterwards. [`Self::shutdown`] must follow.
+    /// Reports the end of this node's tasks, whose containers `stop` ends, and says good-bye. No
+    /// task starts here afterwards. [`Self::shutdown`] must follow.
     pub async fn sign_off(&self, stop: BoxFuture<'_, ()>) {
         self.tasks.abandon();
         tokio::select! {
             () = stop => {}
-            // A fenced container needs its whole grace period too, so its deadline is renewed while it stops.
+            // A fenced container needs its whole grace period too, so its deadline is renewed while
+            // it stops.
             never = self.tasks.keep_passing_lease_on() => match never {},
         }
         let is_heard = self.is_heard();
@@ -207,8 +211,9 @@ impl AgentHandle {
         }
     }
 
-    /// Tells the managers that the machine shuts down, takes the tasks out of rotation, and then lets `stop` end their
-    /// containers. Managers that don't answer cost four seconds at most. [`Self::shutdown`] must follow.
+    /// Tells the managers that the machine shuts down, takes the tasks out of rotation, and then
+    /// lets `stop` end their containers. Managers that don't answer cost four seconds at most.
+    /// [`Self::shutdown`] must follow.
     ///
     /// There is no good-bye: the managers find the node down, like any other machine that is off.
     pub fn stop_with_machine<'a>(&'a self, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
@@ -243,7 +248,8 @@ impl AgentHandle {
 
     /// Lets a fenced task move as soon as it has exited, without waiting for slower containers.
     async fn keep_reporting_exits(&self) -> Infallible {
-        // A container that has not run yet counts as one that may run, because its start may be under way.
+        // A container that has not run yet counts as one that may run, because its start may be
+        // under way.
         let may_run = |phase: &ContainerPhase| !matches!(phase, ContainerPhase::Exited(_));
         loop {
             tokio::time::sleep(EXITS_POLL_PERIOD).await;
@@ -261,8 +267,8 @@ impl AgentHandle {
         matches!(*self.state.borrow(), SessionState::Open { .. })
     }
 
-    /// Announces that this node is going away for now, and opens no session afterwards. Returns false if no manager was
-    /// reached.
+    /// Announces that this node is going away for now, and opens no session afterwards. Returns
+    /// false if no manager was reached.
     pub async fn say_goodbye(&self) -> bool {
         self.announce(Announcement::Goodbye).await
     }
@@ -272,7 +278,8 @@ impl AgentHandle {
     }
 
     async fn tell(&self, announcement: Announcement) -> bool {
-        // If the session ends, it drops `done`. The announcement is then sent again, to the next session.
+        // If the session ends, it drops `done`. The announcement is then sent again, to the next
+        // session.
         loop {
             let (done, finished) = oneshot::channel();
             let sent = self.announcements.send((announcement, done)).await.is_ok();
@@ -282,7 +289,8 @@ impl AgentHandle {
         }
     }
 
-    /// Sends this node's description to the managers. Root certificates, bulk port, disk, memory and btrfs have their own methods.
+    /// Sends this node's description to the managers. Root certificates, bulk port, disk, memory
+    /// and btrfs have their own methods.
     pub fn describe(&self, description: NodeDescription) {
         self.description.send_modify(|old| {
             *old = NodeDescription {

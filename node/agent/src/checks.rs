@@ -1,6 +1,8 @@
-//! One probe of a container. Connections are made from the container's network namespace, and only to itself.
+//! One probe of a container. Connections are made from the container's network namespace, and only
+//! to itself.
 //!
-//! The container's answers are hostile: they are read up to a bound, and a redirect is never followed.
+//! The container's answers are hostile: they are read up to a bound, and a redirect is never
+//! followed.
 
 mod http1;
 
@@ -18,7 +20,8 @@ use tokio::time::timeout;
 const ANSWER_BYTES_MAX: u32 = 16 << 10;
 /// The most characters of a container's output that are quoted in a reason.
 const QUOTE_CHARS_MAX: usize = 200;
-/// How long a server gets to close its side of a connection. The result of the probe does not wait for that.
+/// How long a server gets to close its side of a connection. The result of the probe does not wait
+/// for that.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 const USER_AGENT: &str = "shoal-probe";
 
@@ -83,7 +86,8 @@ async fn attempt(
     outcome.map_or_else(late, |outcome| outcome.map_or_else(Finding::Failed, |()| Finding::Passed))
 }
 
-/// Closing a socket with unread bytes sends a reset, which servers log as an error. So the server closes last.
+/// Closing a socket with unread bytes sends a reset, which servers log as an error. So the server
+/// closes last.
 async fn close(mut stream: TcpStream) -> std::io::Result<u64> {
     stream.shutdown().await?;
     tokio::io::copy(&mut stream.take(ANSWER_BYTES_MAX.into()), &mut tokio::io::sink()).await
@@ -135,7 +139,8 @@ async fn grpc(stream: &mut TcpStream, port: u16, service: &str) -> Result<(), Gr
     let call = async {
         std::future::poll_fn(|cx| client.poll_ready(cx)).await?;
         let (response, mut body) = client.send_request(request, false)?;
-        // The bytes are the flag for no compression, the message's length, and field 1 with the length of its text.
+        // The bytes are the flag for no compression, the message's length, and field 1 with the
+        // length of its text.
         let length = service.len() as u8;
         let message = [&[0, 0, 0, 0, length + 2, 0x0a, length], service.as_bytes()].concat();
         body.send_data(message.into(), true)?;

@@ -1,4 +1,5 @@
-//! State that the agent keeps across restarts: its assignments with their statuses, and the managers that it knows.
+//! State that the agent keeps across restarts: its assignments with their statuses, and the
+//! managers that it knows.
 //!
 //! A secret's payload never comes here. The whole record is small and written in one piece; writes
 //! that come while one is under way are one.
@@ -27,8 +28,9 @@ pub struct TaskRecord {
     pub configs: Option<Arc<TaskFiles>>,
 }
 
-/// Whether the files of `task` go to the disk, so that it can start after a reboot while no manager answers. Only a task
-/// that a volume binds to this node needs that. A config's template can quote a secret, so one secret rules out all.
+/// Whether the files of `task` go to the disk, so that it can start after a reboot while no manager
+/// answers. Only a task that a volume binds to this node needs that. A config's template can quote
+/// a secret, so one secret rules out all.
 pub(crate) fn keeps_configs(task: &Task) -> bool {
     let mut files = task.spec.container.secrets.iter();
     !task.volumes.is_empty()
@@ -77,20 +79,21 @@ pub trait AgentDisk: Send + Sync + 'static {
     /// The last bytes that were saved.
     async fn load(&self) -> Result<Option<Vec<u8>>, DiskError>;
 
-    /// Replaces the saved bytes. They are durable once this returns, unless the implementation states otherwise.
+    /// Replaces the saved bytes. They are durable once this returns, unless the implementation
+    /// states otherwise.
     async fn save(&self, bytes: Vec<u8>) -> Result<(), DiskError>;
 
-    /// Puts bytes that can't be used where no later [`Self::save`] touches them, and returns the location. A disk
-    /// without such a place gives nothing, and the next save replaces them.
+    /// Puts bytes that can't be used where no later [`Self::save`] touches them, and returns the
+    /// location. A disk without such a place gives nothing, and the next save replaces them.
     async fn set_aside(&self) -> Result<Option<PathBuf>, DiskError> {
         Ok(None)
     }
 }
 
 impl AgentRecord {
-    /// Reads what was saved; nothing saved is an empty record, and so is a damaged one, which is set aside. Nothing is
-    /// lost by that: the managers' complete set names every task of this node, and containers that no record names
-    /// are left alone until it has come.
+    /// Reads what was saved; nothing saved is an empty record, and so is a damaged one, which is
+    /// set aside. Nothing is lost by that: the managers' complete set names every task of this
+    /// node, and containers that no record names are left alone until it has come.
     ///
     /// # Errors
     /// See [`DiskError`]. An unreadable record may be readable later, so it is not discarded.

@@ -72,8 +72,8 @@ impl EngineRuntime {
         Self { spread: Some(spread), ..self }
     }
 
-    /// Makes a container that is like the task's, but is no task and has no network. It gets the files that
-    /// [`TaskRuntime::put_files`] has kept for the task.
+    /// Makes a container that is like the task's, but is no task and has no network. It gets the
+    /// files that [`TaskRuntime::put_files`] has kept for the task.
     ///
     /// # Errors
     /// The engine refuses the container.
@@ -259,7 +259,8 @@ impl TaskRuntime for EngineRuntime {
     ) -> Result<ContainerId, RuntimeError> {
         self.check_volumes(task).await?;
         let mut attempt = u64::from(attempt);
-        // The count can be behind after a crash of the daemon, so an ended container may hold the name.
+        // The count can be behind after a crash of the daemon, so an ended container may hold the
+        // name.
         let name = loop {
             let name = match attempt {
                 0 => format!("{}.{}", task.name(), task.id),
@@ -320,7 +321,8 @@ impl TaskRuntime for EngineRuntime {
 
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
         if let Some(info) = self.inspect(id).await?.filter(|info| info.config.ends_with_client) {
-            // Its client starts it once it is attached, so that no output is lost and no command runs twice.
+            // Its client starts it once it is attached, so that no output is lost and no command
+            // runs twice.
             return match info.state.status {
                 ContainerStatus::Created => {
                     Err(RuntimeError::Withheld { reason: "waiting for its client".to_owned() })
@@ -358,7 +360,8 @@ impl TaskRuntime for EngineRuntime {
             Err(err) => return Err(error(err)),
         };
         tokio::pin!(ended);
-        // The container is inspected again after subscribing to events, so that no change in between is missed.
+        // The container is inspected again after subscribing to events, so that no change in
+        // between is missed.
         let mut events = None;
         loop {
             let Some(info) = self.inspect(id).await? else {

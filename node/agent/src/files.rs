@@ -1,7 +1,9 @@
-//! The secrets and configs of a task, in a tmpfs of its own. They outlive the daemon and never reach a disk.
+//! The secrets and configs of a task, in a tmpfs of its own. They outlive the daemon and never
+//! reach a disk.
 //!
-//! Each file is named by its position in the spec, and is bound into the task's containers read-only, or read as the value
-//! of a variable. The list of their revisions is written last, so work that a crash cuts short is done again. Everything here blocks.
+//! Each file is named by its position in the spec, and is bound into the task's containers
+//! read-only, or read as the value of a variable. The list of their revisions is written last, so
+//! work that a crash cuts short is done again. Everything here blocks.
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -53,7 +55,8 @@ impl FileDir {
         }
     }
 
-    /// Writes the files if one has a newer revision, and returns the signals that are due before [`Self::commit`].
+    /// Writes the files if one has a newer revision, and returns the signals that are due before
+    /// [`Self::commit`].
     pub(crate) fn write(&self, files: &[TaskFile]) -> io::Result<Option<BTreeSet<String>>> {
         let known = unless_missing(fs::read_to_string(self.0.join(REVISIONS)))?;
         let mut known = known.lines().map(|line| line.parse::<u64>().ok());
@@ -65,7 +68,8 @@ impl FileDir {
             return Ok(None);
         }
         self.mount()?;
-        // Every file is compared, because a templated file changes when the files that it includes do.
+        // Every file is compared, because a templated file changes when the files that it includes
+        // do.
         for (place, file) in files.iter().enumerate() {
             let path = self.file(place);
             let data = &file.content.data.0;

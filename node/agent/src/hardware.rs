@@ -1,4 +1,5 @@
-//! A task's node resources other than its limits: its CPU weight, devices, generic resources, and tuned interfaces.
+//! A task's node resources other than its limits: its CPU weight, devices, generic resources, and
+//! tuned interfaces.
 
 use shoal_engine::{ContainerConfig, DeviceMapping, DeviceRequest, HostConfig, NetworkMode};
 use shoal_model::Task;
@@ -7,7 +8,8 @@ use shoal_model::network::{ENDPOINT_INTERFACE_NAME, endpoint_sysctls};
 use shoal_model::resources::generic_needs;
 use shoal_model::spec::NodeNetwork;
 
-/// Adds the task's hardware to the configuration of its container. The managers have validated all texts.
+/// Adds the task's hardware to the configuration of its container. The managers have validated all
+/// texts.
 pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     let spec = &task.spec.container;
     let host = &mut config.host;
@@ -32,8 +34,8 @@ pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     }
     if task.spec.node_network == Some(NodeNetwork::Host) {
         host.network_mode = NetworkMode::Host;
-        // The program listens directly on the node, so nothing is forwarded. Its published ports only keep the scheduler
-        // from putting two such tasks on one node.
+        // The program listens directly on the node, so nothing is forwarded. Its published ports
+        // only keep the scheduler from putting two such tasks on one node.
         host.port_bindings.clear();
     }
     // Local networks get their interfaces first.

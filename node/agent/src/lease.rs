@@ -1,8 +1,9 @@
 //! The fencing lease: until when tasks with `--on-partition stop` may run.
 //!
-//! A lease starts when the heartbeat was sent, not when its answer came, because the manager can't have heard the node
-//! any earlier. It is counted in CLOCK_BOOTTIME, which goes on while the machine sleeps. The shim of each such container
-//! enforces the deadline, also when this process is dead or frozen.
+//! A lease starts when the heartbeat was sent, not when its answer came, because the manager can't
+//! have heard the node any earlier. It is counted in CLOCK_BOOTTIME, which goes on while the
+//! machine sleeps. The shim of each such container enforces the deadline, also when this process is
+//! dead or frozen.
 
 use crate::runtime::TaskRuntime;
 use shoal_model::{ContainerId, fence};
@@ -82,7 +83,8 @@ impl Lease {
             if let Some(deadline) = deadline
                 && let Err(err) = runtime.renew(id, deadline).await
             {
-                // The next renewal tries again; if none succeeds, the container dies at its deadline.
+                // The next renewal tries again; if none succeeds, the container dies at its
+                // deadline.
                 warn!(container_id = %id, err = %err, "the deadline of a container was not renewed");
             }
             if deadlines.changed().await.is_err() {

@@ -1,21 +1,26 @@
-//! The agent: one node's session with the managers, and the life of the tasks that they assign to it.
+//! The agent: one node's session with the managers, and the life of the tasks that they assign to
+//! it.
 //!
-//! The agent keeps working without managers. Its assignments are on disk, it restarts crashed containers by itself, and
-//! it finds running containers again after a restart of the daemon. Time, random numbers, the network, the disk and
-//! containers all come in through traits, so that the simulation can run many agents in one process.
+//! The agent keeps working without managers. Its assignments are on disk, it restarts crashed
+//! containers by itself, and it finds running containers again after a restart of the daemon. Time,
+//! random numbers, the network, the disk and containers all come in through traits, so that the
+//! simulation can run many agents in one process.
 //!
 //! # Modules
 //!
-//! * `session` is the stream to the leader. [`lease`] computes until when tasks with `--on-partition stop` may run.
+//! * `session` is the stream to the leader. [`lease`] computes until when tasks with
+//!   `--on-partition stop` may run.
 //! * `tasks` holds all tasks and their reports, and [`disk`] the state that survives a restart.
-//! * `task` is the loop of one task. It asks [`step`] for the next action and [`repair`] what an exit means, both of
-//!   which are pure. It carries the action out through [`runtime::TaskRuntime`].
-//! * `probes` decides when a container is probed and what the results mean, and `checks` runs one probe. See
-//!   docs/reference/probes.md. If a replacement task has no probe, `listening` waits until it opens a port.
-//!   `route_ports` keeps a task out of rotation until the ports of its routes take connections.
+//! * `task` is the loop of one task. It asks [`step`] for the next action and [`repair`] what an
+//!   exit means, both of which are pure. It carries the action out through
+//!   [`runtime::TaskRuntime`].
+//! * `probes` decides when a container is probed and what the results mean, and `checks` runs one
+//!   probe. See docs/reference/probes.md. If a replacement task has no probe, `listening` waits
+//!   until it opens a port. `route_ports` keeps a task out of rotation until the ports of its
+//!   routes take connections.
 //! * `netfeed` receives the node's network state, and passes it to the overlay through [`network`].
-//! * [`images`] gets the images of tasks from other nodes, and serves this node's images on the thread of the bulk
-//!   port.
+//! * [`images`] gets the images of tasks from other nodes, and serves this node's images on the
+//!   thread of the bulk port.
 //!
 //! # What it never does
 //!
@@ -23,15 +28,17 @@
 //!
 //! # Invariants
 //!
-//! * The agent never guesses what the managers want. It removes a container as unwanted only after a complete set of
-//!   assignments has arrived, and not while it is in doubt which task has the right to the container's volume
-//!   (docs/explanations/volumes.md).
-//! * A status is sent again until the leader acknowledges it, and the observed state of a task never moves backwards.
-//! * The agent never starts the container of a one-off task. Only its client does, so its command runs at most once.
-//! * A probe connects only from inside its container's network namespace. If the node itself is in trouble, that never
-//!   counts as a failure of the program.
-//! * The agent trusts only digests that come from a manager or a registry. The exception is the names that workers may
-//!   give to images (docs/explanations/images-in-a-cluster.md).
+//! * The agent never guesses what the managers want. It removes a container as unwanted only after
+//!   a complete set of assignments has arrived, and not while it is in doubt which task has the
+//!   right to the container's volume (docs/explanations/volumes.md).
+//! * A status is sent again until the leader acknowledges it, and the observed state of a task
+//!   never moves backwards.
+//! * The agent never starts the container of a one-off task. Only its client does, so its command
+//!   runs at most once.
+//! * A probe connects only from inside its container's network namespace. If the node itself is in
+//!   trouble, that never counts as a failure of the program.
+//! * The agent trusts only digests that come from a manager or a registry. The exception is the
+//!   names that workers may give to images (docs/explanations/images-in-a-cluster.md).
 #![forbid(unsafe_code)]
 
 pub mod agent;

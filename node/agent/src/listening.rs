@@ -10,12 +10,13 @@ const TABLES: [(&str, &str); 4] = [("tcp", "0A"), ("tcp6", "0A"), ("udp", UDP), 
 const UDP: &str = "07";
 /// A UDP socket from this port on is taken for a client's, such as a resolver's.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
-/// How much of a table is read. Listeners come first, and a container controls how long the rest is.
+/// How much of a table is read. Listeners come first, and a container controls how long the rest
+/// is.
 const TABLE_BYTES_MAX: u64 = 16 << 10;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 
-/// Returns when the network namespace of `pid` has a socket that others can reach, the process has ended, or after
-/// `limit`.
+/// Returns when the network namespace of `pid` has a socket that others can reach, the process has
+/// ended, or after `limit`.
 pub(crate) async fn wait(pid: u32, limit: Duration) {
     let start = Instant::now();
     while shoal_spawn::spawn_blocking(move || is_deaf(pid)).await.unwrap_or(false) {

@@ -1,5 +1,5 @@
-//! This node's instances of the cluster's bridge, macvlan and ipvlan networks. One is made for the first container of a
-//! task that needs it, and goes with the last.
+//! This node's instances of the cluster's bridge, macvlan and ipvlan networks. One is made for the
+//! first container of a task that needs it, and goes with the last.
 
 use shoal_engine::{
     ContainerConfig, Driver, EngineError, EngineHandle, ListFilter, Network, NetworkCreate,
@@ -16,7 +16,8 @@ use tokio::sync::{Mutex, MutexGuard};
 pub(crate) struct LocalNetworks(Arc<Mutex<()>>);
 
 impl LocalNetworks {
-    /// Makes the task's networks and puts them into `config`. None is removed while the guard lives.
+    /// Makes the task's networks and puts them into `config`. None is removed while the guard
+    /// lives.
     pub(crate) async fn provide(
         &self,
         engine: &EngineHandle,

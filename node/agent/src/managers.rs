@@ -1,7 +1,8 @@
 //! The managers that this node trusts.
 //!
-//! A former manager can sign a certificate for any id. So once there is one, lists come with keys, and only those keys
-//! are trusted. Such a list is *pinned*: only a newer list from one of its managers, or the user, replaces it.
+//! A former manager can sign a certificate for any id. So once there is one, lists come with keys,
+//! and only those keys are trusted. Such a list is *pinned*: only a newer list from one of its
+//! managers, or the user, replaces it.
 
 use shoal_model::Version;
 use shoal_model::session::ManagerPeer;
@@ -42,7 +43,8 @@ impl Managers {
         self.known.subscribe()
     }
 
-    /// Takes the list of the leader or of the user. An empty one would leave this node with nobody to call.
+    /// Takes the list of the leader or of the user. An empty one would leave this node with nobody
+    /// to call.
     pub(crate) fn replace(&self, list: Vec<ManagerPeer>, as_of: Version) {
         if !list.is_empty() {
             let new = Known { list, as_of };
@@ -50,7 +52,8 @@ impl Managers {
         }
     }
 
-    /// Takes the list of a manager that does not lead. If that one lags, it may still name a former manager.
+    /// Takes the list of a manager that does not lead. If that one lags, it may still name a former
+    /// manager.
     pub(crate) fn redirect(&self, list: Vec<ManagerPeer>, as_of: Version) {
         if !is_pinned(&self.candidates()) || as_of >= self.known().as_of {
             self.replace(list, as_of);

@@ -18,8 +18,8 @@ pub(crate) fn of(info: &ContainerInfo) -> Vec<NestedVolume> {
     points(info).take(NESTED_VOLUMES_MAX).map(describe).collect()
 }
 
-/// Whether such a volume may hold data that the user believes to be in the named one. It then outlives its container.
-/// Those of a crash loop do not, or they would fill the disk.
+/// Whether such a volume may hold data that the user believes to be in the named one. It then
+/// outlives its container. Those of a crash loop do not, or they would fill the disk.
 pub(crate) async fn may_hold_data(info: &ContainerInfo) -> bool {
     let state = &info.state;
     let times = state.started_at.zip(state.finished_at);

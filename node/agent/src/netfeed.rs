@@ -1,7 +1,9 @@
-//! The network feed: takes the node's network state from the leader, has it applied, and reports the version in force.
+//! The network feed: takes the node's network state from the leader, has it applied, and reports
+//! the version in force.
 //!
-//! It follows the session: the manager that a session is open with is the leader. Without one the last state stays in
-//! force; after a restart of the daemon it is brought into force again before tasks are.
+//! It follows the session: the manager that a session is open with is the leader. Without one the
+//! last state stays in force; after a restart of the daemon it is brought into force again before
+//! tasks are.
 
 use crate::clock::AgentClock;
 use crate::lease::Lease;
@@ -38,11 +40,12 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How long the start of the tasks waits for the last state to be in force.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For this long after its start, an agent without a lease is assumed to be still finding its managers.
+/// For this long after its start, an agent without a lease is assumed to be still finding its
+/// managers.
 const FIRST_LEASE_WAIT: Duration = Duration::from_secs(10);
 
-/// How long an acknowledgement waits for open requests whose tasks the leader can't be told, because it or the proxy is of
-/// 0.1.0.
+/// How long an acknowledgement waits for open requests whose tasks the leader can't be told,
+/// because it or the proxy is of 0.1.0.
 const DRAIN_MAX: Duration = Duration::from_secs(4);
 
 /// The time between two questions to the proxy, while tasks that are out of rotation have requests.
@@ -93,7 +96,8 @@ pub(crate) async fn follow_lease(
             None => FIRST_LEASE_WAIT.saturating_sub(started.elapsed()),
         };
         let live = !left.is_zero();
-        // Before the first lease nothing is known: the overlay keeps the value that the previous daemon left.
+        // Before the first lease nothing is known: the overlay keeps the value that the previous
+        // daemon left.
         if sent != Some(live) && (deadline.is_some() || !live) {
             sink.lease(live).await;
             sent = Some(live);
@@ -248,8 +252,8 @@ struct Drain {
     tasks: BTreeSet<TaskId>,
 }
 
-/// Asks the proxy for the tasks that still have requests. Unless the leader `takes_tasks` and the proxy names them, this
-/// waits for the end of those requests instead.
+/// Asks the proxy for the tasks that still have requests. Unless the leader `takes_tasks` and the
+/// proxy names them, this waits for the end of those requests instead.
 async fn draining_tasks(sink: &dyn NetworkSink, takes_tasks: bool) -> BTreeSet<TaskId> {
     let known = async {
         loop {
@@ -281,7 +285,8 @@ struct OpenFeed<'a> {
     surveying: Option<BoxFuture<'a, Option<SurveyAnswer>>>,
     /// A version that is in force, and waits for its turn in `draining`.
     undrained: Option<Version>,
-    /// Yields a version once it may be acknowledged to the leader. Later states are applied in the meantime.
+    /// Yields a version once it may be acknowledged to the leader. Later states are applied in the
+    /// meantime.
     draining: Option<BoxFuture<'a, Drain>>,
     /// The tasks with open requests that the leader was told last.
     told: BTreeSet<TaskId>,
@@ -302,7 +307,8 @@ impl OpenFeed<'_> {
             NetFeedMessage::Update(update) => self.update(update)?,
             NetFeedMessage::Confirmed { version } => self.sink.confirmed(version).await,
             NetFeedMessage::Survey(survey) => {
-                // A proxy that is still busy with the last survey skips this one. The next is soon to come.
+                // A proxy that is still busy with the last survey skips this one. The next is soon
+                // to come.
                 let sink = self.sink;
                 self.surveying.get_or_insert_with(|| sink.survey(survey));
             }
@@ -326,7 +332,8 @@ impl OpenFeed<'_> {
         self.whole = !more;
         if self.whole {
             self.waiting = true;
-            // The last failure may have been caused by the lack of this update, so there is no reason to wait.
+            // The last failure may have been caused by the lack of this update, so there is no
+            // reason to wait.
             self.retry_at = None;
         }
         Ok(())
@@ -351,15 +358,16 @@ impl OpenFeed<'_> {
                     warn!(err, "failed to save the network state");
                 }
             };
-            // Saved before the managers are notified: a restarted daemon must not revert to an older state than others
-            // rely on.
+            // Saved before the managers are notified: a restarted daemon must not revert to an
+            // older state than others rely on.
             let (applied, ()) = tokio::join!(sink.apply(Arc::clone(&state)), keep);
             // The proxy comes second, so that the kernel has the way to each new task.
             sink.route(state).await.and(applied)
         }));
     }
 
-    /// Asks the proxy about its requests after each new version, and again for as long as it has named a task.
+    /// Asks the proxy about its requests after each new version, and again for as long as it has
+    /// named a task.
     fn drain(&mut self) {
         if self.draining.is_some() || (self.undrained.is_none() && self.told.is_empty()) {
             return;

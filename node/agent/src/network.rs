@@ -23,14 +23,14 @@ pub trait NetworkSink: Send + Sync + 'static {
     /// Applies `state`, and returns the version that is then in force.
     async fn apply(&self, state: Arc<NetState>) -> Result<Version, SinkError>;
 
-    /// Gives the node's proxy its part of a state that came from the leader, and returns when the proxy uses it. A
-    /// saved state lacks that part.
+    /// Gives the node's proxy its part of a state that came from the leader, and returns when the
+    /// proxy uses it. A saved state lacks that part.
     async fn route(&self, _state: Arc<NetState>) -> Result<(), SinkError> {
         Ok(())
     }
 
-    /// The tasks that are out of rotation, and still have requests of the proxy. `None`: there may be some, but the proxy
-    /// does not name them.
+    /// The tasks that are out of rotation, and still have requests of the proxy. `None`: there may
+    /// be some, but the proxy does not name them.
     async fn draining(&self) -> Option<BTreeSet<TaskId>> {
         Some(BTreeSet::new())
     }

@@ -35,7 +35,8 @@ pub(crate) fn leaders(mut session: watch::Receiver<SessionState>) -> Leaders {
 pub(crate) enum Announcement {
     Hold(Duration),
     Goodbye,
-    /// This node's tasks are about to stop. The answer comes when no node sends them new connections.
+    /// This node's tasks are about to stop. The answer comes when no node sends them new
+    /// connections.
     AwaitDrained,
 }
 

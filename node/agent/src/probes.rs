@@ -1,4 +1,5 @@
-//! Probes one container for as long as it runs, and says whether it is ready and whether it is dead.
+//! Probes one container for as long as it runs, and says whether it is ready and whether it is
+//! dead.
 
 use crate::route_ports::{self, RoutePorts};
 use crate::runtime::{Finding, Health, TaskRuntime};
@@ -10,9 +11,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The first pause of a probe that has not passed yet. It grows with the container's age, up to the interval.
+/// The first pause of a probe that has not passed yet. It grows with the container's age, up to the
+/// interval.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// Each new reason is a write to the store, so a reason is kept for a while, and longer the longer the fault lasts.
+/// Each new reason is a write to the store, so a reason is kept for a while, and longer the longer
+/// the fault lasts.
 const REASON_KEPT_MIN: Duration = Duration::from_secs(1);
 const REASON_KEPT_MAX: Duration = Duration::from_secs(60);
 
@@ -28,8 +31,8 @@ pub(crate) struct Conclusion {
 }
 
 impl Conclusion {
-    /// Why the readiness probe keeps the task out of rotation, or the health check if it has no such probe. The reason is
-    /// empty before the first result.
+    /// Why the readiness probe keeps the task out of rotation, or the health check if it has no
+    /// such probe. The reason is empty before the first result.
     pub(crate) fn why_unready(
         &self,
         spec: &TaskSpec,
@@ -52,7 +55,8 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    /// `was_ready`: an earlier daemon has left the container in rotation. It stays there until it fails.
+    /// `was_ready`: an earlier daemon has left the container in rotation. It stays there until it
+    /// fails.
     pub(crate) fn start(
         runtime: &Arc<dyn TaskRuntime>,
         spec: &TaskSpec,
@@ -160,8 +164,8 @@ impl Judge {
         *conclusion != before
     }
 
-    /// The wait before the next probe. It is short at first, so that a fast program is ready early despite a long
-    /// interval.
+    /// The wait before the next probe. It is short at first, so that a fast program is ready early
+    /// despite a long interval.
     fn pause(&self, now: Duration) -> Duration {
         match self.kind {
             ProbeKind::Readiness if !self.has_passed => {
@@ -177,7 +181,8 @@ mod tests {
     use super::*;
     use shoal_model::probe::Probe;
 
-    /// One finding a second: `+` passes, `?` is unknown, a letter fails for that reason. `.` is a good conclusion.
+    /// One finding a second: `+` passes, `?` is unknown, a letter fails for that reason. `.` is a
+    /// good conclusion.
     fn check(kind: ProbeKind, was_ready: bool, findings: &str, expected: &str) {
         let start_period_ms = if kind == ProbeKind::Liveness { 3_000 } else { 0 };
         let probe = Probe { retries: 2, start_period_ms, ..Probe::default() };

@@ -1,4 +1,5 @@
-//! Decides the result of a container's exit: a fresh container on this node, or the end of the task.
+//! Decides the result of a container's exit: a fresh container on this node, or the end of the
+//! task.
 
 use shoal_model::spec::{RestartCondition, RestartPolicy};
 use shoal_model::{TaskState, Timestamp};
@@ -42,7 +43,8 @@ pub struct End {
     pub at: Timestamp,
     /// Whether the monitor window of an update is open.
     pub monitored: bool,
-    /// Whether fencing or a reboot ended the container. It then restarts, and that does not count as an attempt.
+    /// Whether fencing or a reboot ended the container. It then restarts, and that does not count
+    /// as an attempt.
     pub excused: bool,
 }
 
@@ -63,7 +65,8 @@ impl History {
             return ended;
         }
         if end.monitored {
-            // A task that should keep running has exited while it was monitored, so the update has failed.
+            // A task that should keep running has exited while it was monitored, so the update has
+            // failed.
             return ExitResponse::End(TaskState::Failed);
         }
         if self.is_spent(policy, end.at) {
@@ -109,7 +112,8 @@ impl History {
         self.restarts.push_back(end.at);
     }
 
-    /// A history of `count` restarts that happened at or before `at`, after a restart of the daemon.
+    /// A history of `count` restarts that happened at or before `at`, after a restart of the
+    /// daemon.
     pub fn resumed(count: u32, at: Timestamp) -> Self {
         let kept = usize::try_from(count)
             .unwrap_or(RestartPolicy::ATTEMPTS_COUNTED_MAX)

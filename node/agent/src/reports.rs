@@ -1,4 +1,5 @@
-//! Statuses on their way to the managers: repeated until acknowledged, only the newest of each task.
+//! Statuses on their way to the managers: repeated until acknowledged, only the newest of each
+//! task.
 
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::codec;
@@ -60,7 +61,8 @@ impl Reports {
         self.lock().statuses.remove(&id);
     }
 
-    /// Marks all reports as unacknowledged. A new leader may lack reports that its predecessor received.
+    /// Marks all reports as unacknowledged. A new leader may lack reports that its predecessor
+    /// received.
     pub(crate) fn repeat_all(&self) {
         for entry in self.lock().statuses.values_mut() {
             entry.acknowledged = false;

@@ -1,7 +1,7 @@
 //! Waits until a new container takes connections at the ports of its routes.
 //!
-//! The ports are tried only until they are open. A program that is slow to accept under load must not leave the rotation
-//! for that, because its peers would get its load and follow it.
+//! The ports are tried only until they are open. A program that is slow to accept under load must
+//! not leave the rotation for that, because its peers would get its load and follow it.
 
 use crate::runtime::{Finding, TaskRuntime};
 use shoal_model::ContainerId;
@@ -19,8 +19,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct RoutePorts {
     /// Returns [`shoal_model::Task::route_ports`], which the managers may change during the wait.
     pub(crate) current: Box<dyn Fn() -> Vec<u16> + Send + Sync>,
-    /// An update watches the task, and can fail without harm. Otherwise one open port is enough, so that a mistake in one
-    /// route does not take the others down at the next restart.
+    /// An update watches the task, and can fail without harm. Otherwise one open port is enough, so
+    /// that a mistake in one route does not take the others down at the next restart.
     pub(crate) needs_all: bool,
 }
 
@@ -50,7 +50,8 @@ pub(crate) async fn wait(
 async fn why_closed(runtime: &dyn TaskRuntime, id: ContainerId, port: u16) -> Option<String> {
     let check = Check::Tcp { port };
     let probe = |kind| runtime.probe(id, kind, &check, CONNECT_TIMEOUT);
-    // Only a liveness probe tries loopback. It goes first, so a port that opens between the two is not taken for local.
+    // Only a liveness probe tries loopback. It goes first, so a port that opens between the two is
+    // not taken for local.
     if probe(ProbeKind::Liveness).await != Finding::Passed {
         return Some(format!("port {port} takes no connection"));
     }

@@ -29,7 +29,8 @@ pub(crate) fn describe(exit: &Exit) -> String {
     }
 }
 
-/// When a task that an earlier daemon followed entered rotation. Both daemons use the same wall clock.
+/// When a task that an earlier daemon followed entered rotation. Both daemons use the same wall
+/// clock.
 pub(crate) fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instant> {
     let now_here = Instant::now();
     status.ready.then(|| now_here.checked_sub(now.since(status.at)).unwrap_or(now_here))
@@ -37,7 +38,8 @@ pub(crate) fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instan
 
 /// The status that a task starts with here.
 pub(crate) fn first_status(task: &Task, now: Timestamp) -> TaskStatus {
-    // An agent that has lost its records also gets the tasks that failed long ago. Those must not look like new failures.
+    // An agent that has lost its records also gets the tasks that failed long ago. Those must not
+    // look like new failures.
     let at = if task.status.state.is_terminal() { task.status.at } else { now };
     TaskStatus { at, refusals: Vec::new(), ..task.status.clone() }
 }

@@ -26,7 +26,8 @@ pub enum RuntimeError {
         /// The error with all its causes, for the user.
         reason: String,
     },
-    /// The container may not start on one of its volumes yet. That is no failure, however long it lasts.
+    /// The container may not start on one of its volumes yet. That is no failure, however long it
+    /// lasts.
     #[error("{reason}")]
     Withheld {
         /// What the task waits for, for the user.
@@ -91,9 +92,11 @@ pub struct Exit {
     pub exit_code: i32,
     /// Whether the kernel killed the container because memory ran out.
     pub oom_killed: bool,
-    /// Whether the run was cut short: the lease ran out, the daemon stopped it, or its shim or machine is gone.
+    /// Whether the run was cut short: the lease ran out, the daemon stopped it, or its shim or
+    /// machine is gone.
     pub interrupted: bool,
-    /// Whether the run was interrupted because the lease ran out. The node may have a new lease by now.
+    /// Whether the run was interrupted because the lease ran out. The node may have a new lease by
+    /// now.
     pub fenced: bool,
     pub at: Timestamp,
     /// Why it could not be started or was killed; empty if nothing is known.
@@ -147,22 +150,24 @@ pub enum Finding {
 /// Runs the containers of tasks.
 #[async_trait]
 pub trait TaskRuntime: Send + Sync + 'static {
-    /// Prepares for the container: gets the image, and checks that required volumes exist. May take long; dropping the
-    /// future gives up. `auth` is for the registry of the image, as clients send it.
+    /// Prepares for the container: gets the image, and checks that required volumes exist. May take
+    /// long; dropping the future gives up. `auth` is for the registry of the image, as clients send
+    /// it.
     async fn prepare(
         &self,
         task: &Task,
         auth: Option<&Redacted<String>>,
     ) -> Result<(), RuntimeError>;
 
-    /// Bytes of images that this node has received so far. All pulls count, since one may wait for another's layers
-    /// or for its turn.
+    /// Bytes of images that this node has received so far. All pulls count, since one may wait for
+    /// another's layers or for its turn.
     fn pulled_bytes(&self) -> u64 {
         0
     }
 
-    /// Makes the container. `attempt` counts the task's containers from 0; `deadline` is until when it may run
-    /// (nanoseconds of CLOCK_BOOTTIME). Like [`Self::prepare`], it rejects a task whose required volume is missing.
+    /// Makes the container. `attempt` counts the task's containers from 0; `deadline` is until when
+    /// it may run (nanoseconds of CLOCK_BOOTTIME). Like [`Self::prepare`], it rejects a task whose
+    /// required volume is missing.
     async fn create(
         &self,
         task: &Task,
@@ -170,9 +175,9 @@ pub trait TaskRuntime: Send + Sync + 'static {
         deadline: Option<u64>,
     ) -> Result<ContainerId, RuntimeError>;
 
-    /// Keeps the task's secrets and configs for its containers, unless it has these revisions already. A running
-    /// `container` gets the signals of a change, and a new one becomes their owner. Returns whether the task has files
-    /// now, perhaps from before.
+    /// Keeps the task's secrets and configs for its containers, unless it has these revisions
+    /// already. A running `container` gets the signals of a change, and a new one becomes their
+    /// owner. Returns whether the task has files now, perhaps from before.
     async fn put_files(
         &self,
         _task: &Task,
@@ -190,21 +195,23 @@ pub trait TaskRuntime: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Closes the cloud's metadata service to the tasks that have not asked for it, or opens it. This applies to running
-    /// tasks too, and lasts across restarts.
+    /// Closes the cloud's metadata service to the tasks that have not asked for it, or opens it.
+    /// This applies to running tasks too, and lasts across restarts.
     async fn close_cloud_metadata(&self, _closed: bool) {}
 
     /// Starts the container.
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError>;
 
-    /// Waits until a running container exits or its health differs from `known`. Dropping the future is harmless.
+    /// Waits until a running container exits or its health differs from `known`. Dropping the
+    /// future is harmless.
     async fn changed(
         &self,
         id: ContainerId,
         known: Health,
     ) -> Result<ContainerChange, RuntimeError>;
 
-    /// Waits until a container that has just started listens on some port or ends, for at most `limit`.
+    /// Waits until a container that has just started listens on some port or ends, for at most
+    /// `limit`.
     async fn listening(&self, _running: &Running, _limit: Duration) {}
 
     /// Probes a running container once, for at most `limit`.
@@ -218,8 +225,8 @@ pub trait TaskRuntime: Send + Sync + 'static {
         Finding::Unknown("this runtime has no probes".to_owned())
     }
 
-    /// Asks the container to stop, kills it after its grace period, and returns once it has exited. Succeeds if it is
-    /// not running.
+    /// Asks the container to stop, kills it after its grace period, and returns once it has exited.
+    /// Succeeds if it is not running.
     async fn stop(&self, id: ContainerId) -> Result<(), RuntimeError>;
 
     /// Removes the container with its anonymous volumes. A missing container is not an error.

@@ -1,4 +1,5 @@
-//! The last network state, kept for the daemon's next start. Losing a save to a power cut does no harm.
+//! The last network state, kept for the daemon's next start. Losing a save to a power cut does no
+//! harm.
 //!
 //! A large state is seldom written whole. In between, a second file has all changes since then.
 
@@ -31,8 +32,9 @@ impl SavedNetwork {
         let mut base = self.base.lock().await;
         if let Some((before, checksum)) = &*base {
             let changes = state.changes_since(before);
-            // The whole state is written again once the changes exceed this limit. A save then writes about the square
-            // root of the number of records on average, which is the least possible.
+            // The whole state is written again once the changes exceed this limit. A save then
+            // writes about the square root of the number of records on average, which is the least
+            // possible.
             let records = state.services.len() + state.endpoints.len() + state.daemons.len();
             if changes.len().pow(2) < records {
                 return self.save_changes(*checksum, state, changes).await;
@@ -42,7 +44,8 @@ impl SavedNetwork {
         *base = None;
         let checksum = write(&*self.whole, state).await?;
         *base = Some((state.clone(), checksum));
-        // This replaces a file that a power cut has damaged, which would otherwise spoil every later start.
+        // This replaces a file that a power cut has damaged, which would otherwise spoil every
+        // later start.
         self.save_changes(checksum, state, Vec::new()).await
     }
 
@@ -59,8 +62,8 @@ impl SavedNetwork {
     /// Reads the last state. A damaged state counts as missing: the managers send it again.
     pub(crate) async fn load(&self) -> Option<NetState> {
         let (mut state, checksum) = read::<NetState>(&*self.whole).await.ok()??;
-        // Without its changes the state may be weeks old, and admit nodes that were removed since. Changes of another
-        // state are older than this one.
+        // Without its changes the state may be weeks old, and admit nodes that were removed since.
+        // Changes of another state are older than this one.
         let ((base, update), _) = read::<(u64, NetUpdate)>(&*self.changes).await.ok()??;
         if base == checksum {
             state.take(update, true);

@@ -6,7 +6,8 @@ use shoal_model::Task;
 use shoal_model::spec::MountKind;
 use shoal_model::volume::sharing::is_local_driver;
 
-/// Checks that the task's plugins are there, and that its shared volumes are what their mounts describe.
+/// Checks that the task's plugins are there, and that its shared volumes are what their mounts
+/// describe.
 ///
 /// The engine, like Docker's, takes an existing volume whatever options a mount has.
 pub(crate) async fn check(engine: &EngineHandle, task: &Task) -> Result<(), RuntimeError> {

@@ -1,7 +1,8 @@
-//! Keeps tasks from starting and stopping while it is not certain which of them has the right to a volume.
+//! Keeps tasks from starting and stopping while it is not certain which of them has the right to a
+//! volume.
 //!
-//! After the cluster was recovered from a backup, the assignments are those of the past. They may list a task that has long
-//! been replaced, and lack the one that runs now.
+//! After the cluster was recovered from a backup, the assignments are those of the past. They may
+//! list a task that has long been replaced, and lack the one that runs now.
 
 use crate::reports::Reports;
 use crate::task::Assignment;
@@ -23,8 +24,9 @@ pub(crate) fn keeps(standstill: &Standstill, task: &Task) -> bool {
 
 /// Tells each task with volumes whether it must wait before it starts a container.
 ///
-/// A fenced task waits during a standstill, because its volume may have failed over while it was stopped. And any task
-/// waits for one on the same volume that the leader does not know, because no leader waits for that one's end.
+/// A fenced task waits during a standstill, because its volume may have failed over while it was
+/// stopped. And any task waits for one on the same volume that the leader does not know, because no
+/// leader waits for that one's end.
 pub(crate) fn arrange(
     standstill: &Standstill,
     tasks: &BTreeMap<TaskId, watch::Sender<Assignment>>,

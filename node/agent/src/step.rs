@@ -40,7 +40,8 @@ pub struct Situation {
     pub phase: Phase,
     /// Containers from before a restart are still kept.
     pub has_previous: bool,
-    /// Whether a container may start: the lease is alive or the task is not fenced, and its volumes are free for it.
+    /// Whether a container may start: the lease is alive or the task is not fenced, and its volumes
+    /// are free for it.
     pub has_lease: bool,
 }
 

@@ -54,11 +54,13 @@ impl StopCause {
         }
     }
 
-    /// Whether a stopped task is reported as ended. It then never runs again, and only the managers can replace it.
+    /// Whether a stopped task is reported as ended. It then never runs again, and only the managers
+    /// can replace it.
     fn ends(self, task: &Task) -> bool {
         match self {
             Self::Daemon => is_always_replaced(task),
-            // The managers move an unfenced task by themselves, and leave it here if no other node takes it.
+            // The managers move an unfenced task by themselves, and leave it here if no other node
+            // takes it.
             Self::Machine => {
                 task.desired > TaskState::Running
                     || (task.on_partition == OnPartition::Stop && is_always_replaced(task))
@@ -162,7 +164,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Lets the tasks with volumes start that may. Only a whole set tells which tasks are unknown to the leader.
+    /// Lets the tasks with volumes start that may. Only a whole set tells which tasks are unknown
+    /// to the leader.
     fn arrange(&self, state: &State) {
         if state.gathering.is_none() {
             standstill::arrange(&state.standstill, &state.tasks, &self.0.shared.reports);
@@ -185,7 +188,8 @@ impl Tasks {
         self.lock().inherited_deadlines = false;
     }
 
-    /// Gives every fenced container the lease's deadline. Returns false if any might still have a different one.
+    /// Gives every fenced container the lease's deadline. Returns false if any might still have a
+    /// different one.
     pub(crate) async fn pass_lease_on(&self) -> bool {
         let Shared { runtime, lease, .. } = &*self.0.shared;
         let Ok(mut containers) = runtime.found().await else {
@@ -218,16 +222,16 @@ impl Tasks {
         }
     }
 
-    /// Ends the loops of all tasks, which would repair the containers that the daemon is about to stop, and takes the
-    /// tasks out of rotation.
+    /// Ends the loops of all tasks, which would repair the containers that the daemon is about to
+    /// stop, and takes the tasks out of rotation.
     pub(crate) fn abandon(&self) {
         self.0.cancel_loops.cancel();
         self.change_live_statuses(|_, status| status.ready = false);
     }
 
-    /// Reports the tasks that have no container in a phase that `may_run`, after [`Self::abandon`]. While the managers
-    /// listen, a task ends if they are sure to replace it. Any other stays alive, so that the next daemon can start it
-    /// again without them.
+    /// Reports the tasks that have no container in a phase that `may_run`, after [`Self::abandon`].
+    /// While the managers listen, a task ends if they are sure to replace it. Any other stays
+    /// alive, so that the next daemon can start it again without them.
     pub(crate) async fn report_stopped(
         &self,
         cause: StopCause,
@@ -290,7 +294,8 @@ impl Tasks {
         self.0.tracker.spawn(async move { cancel.run_until_cancelled(run).await }.boxed());
     }
 
-    /// Forgets a task that has nothing left on this node. Returns false if it was assigned again in the meantime.
+    /// Forgets a task that has nothing left on this node. Returns false if it was assigned again in
+    /// the meantime.
     fn may_forget(&self, id: TaskId) -> bool {
         let mut state = self.lock();
         let forgotten = state.tasks.get(&id).is_none_or(|sender| sender.borrow().forgotten);
@@ -364,14 +369,15 @@ impl Tasks {
         let id = task.id;
         let known = state.tasks.get(&id).map(|sender| sender.borrow().clone());
         if standstill::holds(&state.standstill, &task) {
-            // The new assignment may be outdated. A known task stays as it was, apart from getting back files that a
-            // reboot has removed.
+            // The new assignment may be outdated. A known task stays as it was, apart from getting
+            // back files that a reboot has removed.
             let Some(known) = known.as_ref().filter(|known| !known.forgotten) else { return };
             task = Task::clone(&known.task);
         }
         let volumes = task.volumes.iter().map(|used| used.name.clone());
         state.volumes_seen.extend(volumes);
-        // A stop request is never undone: a new leader may not know yet that its predecessor sent it.
+        // A stop request is never undone: a new leader may not know yet that its predecessor sent
+        // it.
         if let Some(known) = &known {
             task.desired = task.desired.max(known.task.desired);
         }
@@ -466,15 +472,16 @@ impl Tasks {
             Ok((removed, present)) => {
                 let mut state = self.lock();
                 state.volumes_seen.extend(present.iter().cloned());
-                // Only volumes that were reported before count. Anonymous ones come and go with their containers.
+                // Only volumes that were reported before count. Anonymous ones come and go with
+                // their containers.
                 let removed = removed.into_iter().collect::<BTreeSet<_>>();
                 let is_shown =
                     |name: &String| state.volumes_seen.contains(name) && !present.contains(name);
                 let removed = removed.into_iter().filter(is_shown).collect();
                 let mut present = Vec::from_iter(present);
                 if present.len() > VOLUMES_REPORTED_MAX {
-                    // The managers only need the volumes of tasks. Anonymous volumes have the longest names, so they are
-                    // left out first.
+                    // The managers only need the volumes of tasks. Anonymous volumes have the
+                    // longest names, so they are left out first.
                     present.sort_by_key(String::len);
                     present.truncate(VOLUMES_REPORTED_MAX);
                     present.sort();

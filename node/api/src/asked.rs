@@ -1,4 +1,5 @@
-//! What a request that its route has refused says about its object, outside of its path. No handler will read it.
+//! What a request that its route has refused says about its object, outside of its path. No handler
+//! will read it.
 
 use crate::request::BODY_BYTES_MAX;
 use axum::body::{Body, to_bytes};

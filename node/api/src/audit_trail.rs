@@ -1,4 +1,5 @@
-//! The audit record of one request, while the request is worked on. Only names get into it, and never a payload.
+//! The audit record of one request, while the request is worked on. Only names get into it, and
+//! never a payload.
 
 use crate::caller::Caller;
 use crate::ops::AuditOps;
@@ -118,7 +119,8 @@ impl Trail {
         });
     }
 
-    /// Whether the request names an object that exists, but not for its caller. If so, the record gets that object's stack.
+    /// Whether the request names an object that exists, but not for its caller. If so, the record
+    /// gets that object's stack.
     pub(crate) fn names_hidden_object(&self) -> bool {
         let Some(entry) = self
             .entry
@@ -180,7 +182,8 @@ impl Trail {
         }
     }
 
-    /// Takes the object's real name from the first answer of the managers that has an object of the route's kind.
+    /// Takes the object's real name from the first answer of the managers that has an object of the
+    /// route's kind.
     pub(crate) fn hears(&self, frames: &[ControlResponse]) {
         use ControlResponse as Frame;
         let entry = self.entry.as_ref().filter(|entry| !entry.draft.lock().is_named);
@@ -213,7 +216,8 @@ impl Trail {
 }
 
 impl Entry {
-    /// Names the object of a request that was refused before the managers' answer could. Clients often send only an id.
+    /// Names the object of a request that was refused before the managers' answer could. Clients
+    /// often send only an id.
     fn look_up(&self, draft: &mut Draft) {
         let record = &mut draft.record;
         let Some(text) = record.object.as_deref().filter(|_| !draft.is_named) else { return };

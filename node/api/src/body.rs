@@ -53,7 +53,8 @@ impl<T: DeserializeOwned> Typed<T> {
 pub(crate) enum Dialect {
     /// Unknown fields are ignored: every client's newest field is unknown to some daemon.
     Docker(ApiVersion),
-    /// `/shoal/v1`. Unknown fields are refused: a newer client asks for something that would not happen.
+    /// `/shoal/v1`. Unknown fields are refused: a newer client asks for something that would not
+    /// happen.
     Shoal,
 }
 

@@ -12,12 +12,14 @@ use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// What a route needs, and what a caller's socket or session allows, whatever its role. Each permission includes those before it.
+/// What a route needs, and what a caller's socket or session allows, whatever its role. Each
+/// permission includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Permission {
     /// Lists and inspections, without anything that may hold a password.
     Read,
-    /// Also environments, command lines, logs, files, tokens, and requests that make the daemon contact a registry.
+    /// Also environments, command lines, logs, files, tokens, and requests that make the daemon
+    /// contact a registry.
     ReadSensitive,
     /// Everything. For an admin this equals root access to every node.
     Write,
@@ -33,17 +35,20 @@ impl Permission {
         }
     }
 
-    /// For a route that only admins may use. That is the right choice unless somebody has read its whole handler.
+    /// For a route that only admins may use. That is the right choice unless somebody has read its
+    /// whole handler.
     pub(crate) const fn admin(self) -> Needs {
         Needs { permission: self, audience: Audience::Role(Role::Admin) }
     }
 
-    /// For a route that the deployer of any stack may use. Whether the object is that deployer's is decided later.
+    /// For a route that the deployer of any stack may use. Whether the object is that deployer's is
+    /// decided later.
     pub(crate) const fn deployer(self) -> Needs {
         Needs { permission: self, audience: Audience::Role(Role::Deployer) }
     }
 
-    /// For a route that the viewer of any stack may use. Its answer must hold only what that viewer may see.
+    /// For a route that the viewer of any stack may use. Its answer must hold only what that viewer
+    /// may see.
     pub(crate) const fn viewer(self) -> Needs {
         Needs { permission: self, audience: Audience::Role(Role::Viewer) }
     }
@@ -102,7 +107,8 @@ pub(crate) enum Confinement {
 /// The client of a request, as its listener has authenticated it.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    /// The user of a unix socket, or the common name of a client certificate. For a manager's tunnel, the author there.
+    /// The user of a unix socket, or the common name of a client certificate. For a manager's
+    /// tunnel, the author there.
     pub(crate) name: Arc<str>,
     pub(crate) permission: Permission,
     /// The caller's roles. Whoever may use one of the daemon's own sockets is root.
@@ -171,7 +177,8 @@ impl Caller {
         self.credential.is_none() && !self.is_admin()
     }
 
-    /// The caller as the managers know it. A stranger is refused, because an actor without a credential is root.
+    /// The caller as the managers know it. A stranger is refused, because an actor without a
+    /// credential is root.
     pub(crate) fn actor(&self) -> ApiResult<Actor> {
         self.require_audience(Audience::LoggedIn)?;
         let name =
@@ -199,7 +206,8 @@ impl Caller {
         Ok(self.access.require(role, stack).map_err(RpcError::from)?)
     }
 
-    /// Whether the caller may see the environments and command lines of `stack`, and the texts that may quote them.
+    /// Whether the caller may see the environments and command lines of `stack`, and the texts that
+    /// may quote them.
     pub(crate) fn sees_environment(&self, stack: Option<&str>) -> bool {
         self.access.role_in(stack) >= Some(Role::Deployer)
     }

@@ -82,8 +82,8 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     Ok(Response::from_frames(frames)?)
 }
 
-/// Asks as root, on behalf of somebody who is logging in. Only for requests that carry their own proof, or whose answer the
-/// caller does not get.
+/// Asks as root, on behalf of somebody who is logging in. Only for requests that carry their own
+/// proof, or whose answer the caller does not get.
 pub(crate) async fn ask_for_stranger<R: Request>(api: &Api, request: R) -> ApiResult<R::Response> {
     require_manager(api)?;
     // Acquiring fails only if the semaphore is closed, and nothing closes it.
@@ -93,8 +93,8 @@ pub(crate) async fn ask_for_stranger<R: Request>(api: &Api, request: R) -> ApiRe
     Ok(Response::from_frames(answer.take(wanted).try_collect().await?)?)
 }
 
-/// Has the leader judge a change that is about to be made, and returns its warnings. A refusal is an error with the code
-/// `force_needed`.
+/// Has the leader judge a change that is about to be made, and returns its warnings. A refusal is
+/// an error with the code `force_needed`.
 pub(crate) async fn review(
     api: &Api,
     change: PlannedChange,
@@ -107,9 +107,9 @@ pub(crate) async fn review(
     }
 }
 
-/// Whether the leader answers the request without a write, and without a look at the data of any secret. All other
-/// requests need the right to write, whichever route makes them. That includes every one that brings a spec along,
-/// because a spec is checked by running its templates.
+/// Whether the leader answers the request without a write, and without a look at the data of any
+/// secret. All other requests need the right to write, whichever route makes them. That includes
+/// every one that brings a spec along, because a spec is checked by running its templates.
 const fn only_looks(request: &ControlRequest) -> bool {
     use ControlRequest as Is;
     matches!(
@@ -188,7 +188,8 @@ pub(crate) async fn services(api: &Api) -> ApiResult<Vec<ServiceView>> {
     ask(api, ListServices).await
 }
 
-/// The names of the services that the caller sees. `None` if it sees all, and then the leader is not asked.
+/// The names of the services that the caller sees. `None` if it sees all, and then the leader is
+/// not asked.
 pub(crate) async fn visible_service_names(api: &Api) -> ApiResult<Option<BTreeSet<String>>> {
     if api.caller.access.sees(None) {
         return Ok(None);
@@ -237,7 +238,8 @@ pub(crate) async fn task(api: &Api, text: &str) -> ApiResult<Task> {
     ask(api, FindTask(text.to_owned())).await
 }
 
-/// A row of the task list by id or unique prefix of an id: a task, or one of its replaced containers.
+/// A row of the task list by id or unique prefix of an id: a task, or one of its replaced
+/// containers.
 pub(crate) async fn task_row(api: &Api, text: &str) -> ApiResult<Row> {
     match task(api, text).await {
         Err(err) if err.status() == http::StatusCode::NOT_FOUND && !text.is_empty() => {

@@ -1,7 +1,8 @@
 //! Bounds the connections of an HTTP server so that idle clients cannot lock others out.
 //!
-//! A full server closes the connection that has been idle longest. Fewer requests than connections are allowed, so
-//! there is always an idle one to close, and a client that cannot be served gets a 503 instead of silence.
+//! A full server closes the connection that has been idle longest. Fewer requests than connections
+//! are allowed, so there is always an idle one to close, and a client that cannot be served gets a
+//! 503 instead of silence.
 
 use crate::error::{ApiError, ApiResult};
 use hyper::server::conn::http1;
@@ -14,13 +15,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How long a connection may take to send its next request. Common client pools drop theirs after 90 s; closing
-/// sooner would race with their requests.
+/// How long a connection may take to send its next request. Common client pools drop theirs after
+/// 90 s; closing sooner would race with their requests.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
 /// Most HTTP connections at a time. Attached clients have left HTTP and do not count.
 const CONNECTIONS_MAX: u64 = 4096;
 
-/// A connection takes two descriptors, and a third of all descriptors is kept for the rest of the daemon.
+/// A connection takes two descriptors, and a third of all descriptors is kept for the rest of the
+/// daemon.
 pub(crate) fn connections_max() -> usize {
     let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
     CONNECTIONS_MAX.min(descriptors / 3) as usize
@@ -93,7 +95,8 @@ impl Connection {
     pub(crate) fn begin_request(self: &Arc<Self>) -> ApiResult<Busy> {
         let mut table = self.all.lock();
         let requests_max = table.connections_max - table.connections_max / 8;
-        // An evicted connection is about to be dropped, and must not start work that would be cut off.
+        // An evicted connection is about to be dropped, and must not start work that would be cut
+        // off.
         if table.requests >= requests_max || self.evicted.is_cancelled() {
             return Err(ApiError::unavailable(format!(
                 "the daemon is at its limit of {requests_max} open requests: close clients that follow logs, events \

@@ -144,7 +144,8 @@ impl ApiError {
 
 impl From<RpcError> for ApiError {
     fn from(err: RpcError) -> Self {
-        // As moby maps the codes of its managers, but for a stale version, which is a conflict and no fault of ours.
+        // As moby maps the codes of its managers, but for a stale version, which is a conflict and
+        // no fault of ours.
         let (status, code) = match err.code {
             Rpc::InvalidArgument => (StatusCode::BAD_REQUEST, ErrorCode::InvalidArgument),
             Rpc::FailedPrecondition => (StatusCode::BAD_REQUEST, ErrorCode::FailedPrecondition),

@@ -1,7 +1,8 @@
 //! Lets scripts write JSON into a URL as it is: `curl -g '…?filters={"status":["running"]}'`.
 //!
-//! Go's server takes the quotes, and hyper refuses them. They are escaped in the first line of a connection only:
-//! where a later request begins is known to hyper alone, and a body must never change.
+//! Go's server takes the quotes, and hyper refuses them. They are escaped in the first line of a
+//! connection only: where a later request begins is known to hyper alone, and a body must never
+//! change.
 
 use std::io;
 use std::pin::Pin;

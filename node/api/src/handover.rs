@@ -38,7 +38,8 @@ pub struct OpenStreams {
 #[derive(Default)]
 pub(crate) struct Parking {
     pub(crate) stopping: CancellationToken,
-    /// Attached clients are served until the last request has ended, because a request may wait for their program.
+    /// Attached clients are served until the last request has ended, because a request may wait for
+    /// their program.
     release: CancellationToken,
     sessions: TaskTracker,
     jobs: Mutex<Vec<Job>>,
@@ -50,7 +51,8 @@ impl OpenStreams {
         Self { _release: parking.release.clone().drop_guard(), parking, engine, socket }
     }
 
-    /// Starts `shoal streams` if any stream is open or any exec runs. The engine must still be running.
+    /// Starts `shoal streams` if any stream is open or any exec runs. The engine must still be
+    /// running.
     pub fn hand_over(self, run_root: &Path) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.parking.release.cancel();
@@ -185,8 +187,8 @@ async fn converse(upgrade: OnUpgrade, mut session: Box<Session>, parking: Arc<Pa
     }
 }
 
-/// A client's socket. Once the daemon stops, the writes of a feed are collected instead of sent. That empties hyper's
-/// buffer, which is otherwise out of reach, without waiting for a slow client.
+/// A client's socket. Once the daemon stops, the writes of a feed are collected instead of sent.
+/// That empties hyper's buffer, which is otherwise out of reach, without waiting for a slow client.
 pub(crate) struct Socket {
     pub(crate) stream: UnixStream,
     pub(crate) first_line: FirstLine,

@@ -67,8 +67,8 @@ impl Client {
         Self { upgrade, body: Body::empty(), accept: None }
     }
 
-    /// Joins the client and the container, and answers. Without an upgrade the answer's body is the output, and the
-    /// request's body the input.
+    /// Joins the client and the container, and answers. Without an upgrade the answer's body is the
+    /// output, and the request's body the input.
     pub(crate) fn join(
         self,
         api: &Api,
@@ -114,7 +114,8 @@ fn plain(api: &Api, input: Body, streams: AttachStreams) -> Response {
         stdin.end();
         stdin.flush().await
     };
-    // A request body can't be handed over. The output ends with it, or the client would not notice the lost input.
+    // A request body can't be handed over. The output ends with it, or the client would not notice
+    // the lost input.
     shoal_spawn::spawn(api.stopping.clone().run_until_cancelled_owned(copy));
     let frames = output.into_stream().filter_map(move |chunk| {
         std::future::ready(chunk.ok().map(|chunk| frame(tty, chunk.stream, &[&chunk.bytes])))
@@ -144,7 +145,8 @@ impl Session {
         }
     }
 
-    /// Moves bytes until the container's output ends, the client leaves, or it types the detach keys. Safe to cancel.
+    /// Moves bytes until the container's output ends, the client leaves, or it types the detach
+    /// keys. Safe to cancel.
     pub(crate) async fn pump(&mut self, socket: &mut UnixStream) -> std::io::Result<()> {
         match self.websocket {
             Some(_) => self.pump_frames(socket).await?,
@@ -184,7 +186,8 @@ impl Session {
                     0 => websocket.close(CloseReason::Normal),
                     len => self.typed(&buffer[..len]),
                 },
-                // Output is read to the last, or a program could wait for it while its input waits for the program.
+                // Output is read to the last, or a program could wait for it while its input waits
+                // for the program.
                 chunk = output.next(), if queued == 0 => match chunk {
                     Some(chunk) => websocket.send(&chunk.map_err(std::io::Error::other)?.bytes),
                     None => {
@@ -206,16 +209,19 @@ impl Session {
                 let socket = reader.as_ref().as_fd().try_clone_to_owned()?;
                 tokio::select! {
                     () = feed(&mut reader, stdin, keys) => {}
-                    // A program that takes no input would keep the session of a client that is gone.
+                    // A program that takes no input would keep the session of a client that is
+                    // gone.
                     lingered = linger_after_hangup(socket), if !is_exec => return lingered,
                 }
             }
             *stdin = None;
             if !keys.are_typed() {
-                // A client may read nothing until it has sent everything, even if the program takes no more.
+                // A client may read nothing until it has sent everything, even if the program takes
+                // no more.
                 discard(&mut reader).await;
                 if is_exec {
-                    // Ending the session would take the terminal or the pipes away from the exec's program.
+                    // Ending the session would take the terminal or the pipes away from the exec's
+                    // program.
                     return std::future::pending().await;
                 }
                 // A silent container would keep the session of a client that is gone.
@@ -239,15 +245,17 @@ impl Session {
     }
 }
 
-/// Returns a while after the client has hung up, so that a program can still take the input that it has left.
+/// Returns a while after the client has hung up, so that a program can still take the input that it
+/// has left.
 async fn linger_after_hangup(socket: std::os::fd::OwnedFd) -> std::io::Result<()> {
     crate::hangup::gone(socket.into())?.await?;
     tokio::time::sleep(LINGER_MAX).await;
     Ok(())
 }
 
-/// Waits until the client has read the response headers. Docker's Python SDK reads them through a buffer and then
-/// switches to the bare socket, so it loses any output that arrives in the same read.
+/// Waits until the client has read the response headers. Docker's Python SDK reads them through a
+/// buffer and then switches to the bare socket, so it loses any output that arrives in the same
+/// read.
 async fn headers_read(socket: &UnixStream) {
     let start = tokio::time::Instant::now();
     while has_unread_output(socket) && start.elapsed() < HEADERS_UNREAD_MAX {

@@ -12,7 +12,8 @@ impl<T: serde::Serialize> IntoResponse for Json<T> {
     }
 }
 
-/// A JSON array. Each item is written as soon as it is made, so a long list is never in memory in its API form.
+/// A JSON array. Each item is written as soon as it is made, so a long list is never in memory in
+/// its API form.
 pub(crate) fn array<T: serde::Serialize>(items: impl Iterator<Item = T>) -> Response {
     let mut body = Vec::new();
     let written = serde_json::Serializer::new(&mut body).collect_seq(items);
@@ -29,7 +30,8 @@ fn respond(body: serde_json::Result<Vec<u8>>) -> Response {
     }
 }
 
-/// The answer of a route for which Docker sends no body. Warnings get one, which Docker's clients ignore.
+/// The answer of a route for which Docker sends no body. Warnings get one, which Docker's clients
+/// ignore.
 pub(crate) fn done(warnings: Vec<String>) -> Response {
     if warnings.is_empty() {
         return http::StatusCode::OK.into_response();

@@ -1,24 +1,27 @@
 //! The daemon's HTTP API: Docker's Engine API, and Shoal's additions under `/shoal/v1/`.
 //!
-//! A handler parses a request into the types of the engine or the model, calls this node's engine or the cluster's
-//! managers, and writes the answer. The server is built on axum. See docs/reference/docker-api.md and
-//! docs/reference/shoal-api.md.
+//! A handler parses a request into the types of the engine or the model, calls this node's engine
+//! or the cluster's managers, and writes the answer. The server is built on axum. See
+//! docs/reference/docker-api.md and docs/reference/shoal-api.md.
 //!
 //! # Modules
 //!
-//! * `edge` is where a request enters. It identifies the caller, checks the permission of the route, and redacts the
-//!   answers for a caller that may only read. See docs/reference/permissions.md.
-//! * `edge/port` is the access port, which authenticates each request. See docs/reference/access-port.md.
-//! * `audit` records each write and refusal as it passes the route table, and `audit_trail` lets a handler name its object.
-//!   `asked` reads what a refused request names in its query and its body.
+//! * `edge` is where a request enters. It identifies the caller, checks the permission of the
+//!   route, and redacts the answers for a caller that may only read. See
+//!   docs/reference/permissions.md.
+//! * `edge/port` is the access port, which authenticates each request. See
+//!   docs/reference/access-port.md.
+//! * `audit` records each write and refusal as it passes the route table, and `audit_trail` lets a
+//!   handler name its object. `asked` reads what a refused request names in its query and its body.
 //! * `routes/docker` and `routes/v1` have the handlers.
 //! * `convert` has the pure conversions between Docker's JSON and our types.
-//! * `ops` has the interfaces to the daemon, and `cluster` sends requests to the managers. The questions to nodes are
-//!   declared in `shoal_queries`.
+//! * `ops` has the interfaces to the daemon, and `cluster` sends requests to the managers. The
+//!   questions to nodes are declared in `shoal_queries`.
 //! * `routes/v1/resources` reports the usage and the disk of any node. It works without a quorum.
-//! * `routes/v1/reach` and `edge/tunnel` lead into a task on any node, or to its builder. See docs/reference/reach.md.
-//! * `task_list` adds a row for each container that a node has replaced after a crash, because Docker's users expect a
-//!   failed task there. These rows are computed, and never stored.
+//! * `routes/v1/reach` and `edge/tunnel` lead into a task on any node, or to its builder. See
+//!   docs/reference/reach.md.
+//! * `task_list` adds a row for each container that a node has replaced after a crash, because
+//!   Docker's users expect a failed task there. These rows are computed, and never stored.
 //!
 //! # What it never does
 //!
@@ -26,15 +29,17 @@
 //!
 //! # Invariants
 //!
-//! * Every route has a permission. A caller that may not write can send the managers only the requests that `cluster`
-//!   lists, and none of those reads the data of a secret.
-//! * Every route names who may use it. Only an admin's request gets the engine from `Api::engine`. A handler that is open to
-//!   other roles, and asks the engine or a node, keeps the answer to the stacks that the leader has recorded.
-//! * A field of Docker's API is either honoured or refused by name. Any other field is ignored, and the answer says so.
+//! * Every route has a permission. A caller that may not write can send the managers only the
+//!   requests that `cluster` lists, and none of those reads the data of a secret.
+//! * Every route names who may use it. Only an admin's request gets the engine from `Api::engine`.
+//!   A handler that is open to other roles, and asks the engine or a node, keeps the answer to the
+//!   stacks that the leader has recorded.
+//! * A field of Docker's API is either honoured or refused by name. Any other field is ignored, and
+//!   the answer says so.
 //! * Whatever a read returns can be written back.
 //! * An answer has the form of the API version that the request asked for.
-//! * A tunnel reaches only the execs, files and ports of one task. A tunnel that breaks never looks like the regular
-//!   end of its data.
+//! * A tunnel reaches only the execs, files and ports of one task. A tunnel that breaks never looks
+//!   like the regular end of its data.
 
 // Docker's larger objects are written as one literal each.
 #![recursion_limit = "256"]

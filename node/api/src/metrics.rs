@@ -1,4 +1,5 @@
-//! Numbers for monitoring: `GET /metrics`, on the API's socket and, where the operator wants it, at a TCP address.
+//! Numbers for monitoring: `GET /metrics`, on the API's socket and, where the operator wants it, at
+//! a TCP address.
 //!
 //! The TCP address serves nothing else, and has no authentication.
 

@@ -1,4 +1,5 @@
-//! The API's interfaces to the daemon. The daemon implements them all, and tests stand in for a cluster with their own.
+//! The API's interfaces to the daemon. The daemon implements them all, and tests stand in for a
+//! cluster with their own.
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
@@ -78,7 +79,8 @@ pub struct LocalNode {
 pub struct InitOptions {
     /// `IP[:PORT]` or `INTERFACE[:PORT]`; empty: the daemon's own setting.
     pub listen_addr: String,
-    /// The address that other nodes use, in the form of the listen address. If it is empty, the daemon chooses.
+    /// The address that other nodes use, in the form of the listen address. If it is empty, the
+    /// daemon chooses.
     pub advertise_addr: String,
     /// `IP` or `INTERFACE` for traffic between containers; empty: the advertised address.
     pub data_path_addr: String,
@@ -96,7 +98,8 @@ pub struct InitOptions {
 pub struct JoinOptions {
     /// `IP[:PORT]` or `INTERFACE[:PORT]`; empty: the daemon's own setting.
     pub listen_addr: String,
-    /// The address that other nodes use, in the form of the listen address. If it is empty, the daemon chooses.
+    /// The address that other nodes use, in the form of the listen address. If it is empty, the
+    /// daemon chooses.
     pub advertise_addr: String,
     /// `IP` or `INTERFACE` for traffic between containers; empty: the advertised address.
     pub data_path_addr: String,
@@ -176,18 +179,20 @@ pub trait LifecycleOps: Send + Sync + 'static {
 /// The way to the managers, and to the nodes.
 #[async_trait]
 pub trait ControlOps: Send + Sync + 'static {
-    /// Asks the managers on behalf of `actor`, whom the store records as the author of any change. The
-    /// request is carried out even if the future is dropped.
+    /// Asks the managers on behalf of `actor`, whom the store records as the author of any change.
+    /// The request is carried out even if the future is dropped.
     async fn control(
         &self,
         actor: Actor,
         request: ControlRequest,
     ) -> Result<ControlFrames, RpcError>;
 
-    /// Looks a credential up in this manager's own copy of the store. That is cheap enough for each request.
+    /// Looks a credential up in this manager's own copy of the store. That is cheap enough for each
+    /// request.
     fn authenticate(&self, digest: &CredentialDigest) -> Result<Authenticated, LoginRefusal>;
 
-    /// Ends once `login` no longer holds: it has expired, was removed or has lost a role, or this manager can't tell.
+    /// Ends once `login` no longer holds: it has expired, was removed or has lost a role, or this
+    /// manager can't tell.
     fn login_ended(&self, login: Authenticated) -> futures_util::future::BoxFuture<'static, ()>;
 
     /// Watches the store of this node's manager, as far as `actor` may see it.
@@ -197,7 +202,8 @@ pub trait ControlOps: Send + Sync + 'static {
         request: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError>;
 
-    /// The nodes in this manager's own copy of the store, which needs no quorum. On other nodes there are none.
+    /// The nodes in this manager's own copy of the store, which needs no quorum. On other nodes
+    /// there are none.
     fn known_nodes(&self) -> Vec<Node>;
 
     /// The way to ask nodes. A node without a manager can only ask itself.
@@ -217,11 +223,12 @@ pub trait ImageOps: Send + Sync + 'static {
     /// Brings an image to those of these nodes that are not down.
     async fn push_image(&self, name: Reference, nodes: Vec<Node>) -> Result<ImagePush, RpcError>;
 
-    /// Brings the image with this manifest, which another node has built for any platform, to this manager. It is listed
-    /// as `name` with that digest.
+    /// Brings the image with this manifest, which another node has built for any platform, to this
+    /// manager. It is listed as `name` with that digest.
     async fn collect_image(&self, name: Reference, manifest: Digest) -> Result<(), RpcError>;
 
-    /// The images and volumes of this node that services need. It also answers while the managers are away.
+    /// The images and volumes of this node that services need. It also answers while the managers
+    /// are away.
     async fn needs(&self) -> Result<Needs, RpcError>;
 
     /// Whether the images of a service would survive the loss of a node.
@@ -234,8 +241,8 @@ pub trait StatusOps: Send + Sync + 'static {
     /// The configuration in force.
     fn settings(&self) -> Arc<crate::settings::DaemonSettings>;
 
-    /// What is wrong: in the cluster if this node runs a manager, and else on this machine. It covers only the
-    /// stacks that `access` sees.
+    /// What is wrong: in the cluster if this node runs a manager, and else on this machine. It
+    /// covers only the stacks that `access` sees.
     async fn status(&self, access: &Access) -> Result<shoal_wire::v1::status::Status, RpcError>;
 
     /// Ends once [`Self::status`] may have other conditions or another leader than at this call.
@@ -251,7 +258,8 @@ pub trait StatusOps: Send + Sync + 'static {
 pub trait AuditOps: Send + Sync + 'static {
     fn log(&self) -> &AuditLog;
 
-    /// Whether requests are recorded now. `None` on a node that is no manager. Called on each request: it must be cheap.
+    /// Whether requests are recorded now. `None` on a node that is no manager. Called on each
+    /// request: it must be cheap.
     fn is_recording(&self) -> Option<bool>;
 
     /// `None` unless a manager runs.
@@ -263,13 +271,14 @@ pub trait AuditOps: Send + Sync + 'static {
     /// A network that a request names only by its id.
     fn network(&self, id: NetworkId) -> Option<Arc<Network>>;
 
-    /// The object that a request means by a name, an id or the beginning of one, whoever may see it.
+    /// The object that a request means by a name, an id or the beginning of one, whoever may see
+    /// it.
     fn find(&self, noun: Noun, text: &str) -> Option<Named>;
 
     /// The name of the identity that has this credential, even if it has expired.
     fn owner(&self, digest: &CredentialDigest) -> Option<String>;
 
-    /// The stack of the service, network, volume, secret, config or stack with this name or whole id, or of that service's
-    /// task. The outer `None` is for a name that nothing has.
+    /// The stack of the service, network, volume, secret, config or stack with this name or whole
+    /// id, or of that service's task. The outer `None` is for a name that nothing has.
     fn stack_of(&self, name: &str) -> Option<Option<String>>;
 }

@@ -11,7 +11,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-/// Clients that are being refused at a time. The oldest makes room, so strangers can't use up descriptors.
+/// Clients that are being refused at a time. The oldest makes room, so strangers can't use up
+/// descriptors.
 const CLIENTS_MAX: usize = 64;
 /// How long a client has to send its request and to read the answer.
 const CLIENT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -21,7 +22,8 @@ const CLIENT_TIME_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Refusals(VecDeque<JoinHandle<()>>);
 
 impl Refusals {
-    /// Answers the client's first request with an error, in the background, and closes the connection.
+    /// Answers the client's first request with an error, in the background, and closes the
+    /// connection.
     pub(crate) fn send(&mut self, client: UnixStream, status: StatusCode, message: &str) {
         self.0.retain(|task| !task.is_finished());
         let surplus = (self.0.len() + 1).saturating_sub(CLIENTS_MAX);
@@ -50,6 +52,7 @@ async fn answer(mut client: UnixStream, status: StatusCode, body: String) -> io:
     );
     client.write_all(response.as_bytes()).await?;
     client.shutdown().await?;
-    // Closing a socket with unread bytes resets the connection, and the client would lose the answer.
+    // Closing a socket with unread bytes resets the connection, and the client would lose the
+    // answer.
     tokio::io::copy(&mut client, &mut tokio::io::sink()).await.map(drop)
 }

@@ -95,7 +95,8 @@ impl Params {
         crate::time::parse_time(name, text, crate::time::now())
     }
 
-    /// `platform` as `os`, `architecture` or `os/architecture[/variant]`. A missing part is this machine's.
+    /// `platform` as `os`, `architecture` or `os/architecture[/variant]`. A missing part is this
+    /// machine's.
     pub(crate) fn platform(&self) -> ApiResult<Option<Platform>> {
         let Some(text) = self.get("platform") else { return Ok(None) };
         text.parse()
@@ -103,7 +104,8 @@ impl Params {
             .map_err(|err| ApiError::field("platform", format!("`{text}`: {err}")))
     }
 
-    /// The filters, in the new form `{"k":["v"]}` or the old one `{"k":{"v":true}}`. A key outside `known` is refused.
+    /// The filters, in the new form `{"k":["v"]}` or the old one `{"k":{"v":true}}`. A key outside
+    /// `known` is refused.
     pub(crate) fn filters(&self, known: &[&str]) -> ApiResult<Filters> {
         let filters = self.all_filters()?;
         match filters.keys().find(|key| !known.contains(&key.as_str())) {

@@ -29,7 +29,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The most connections to the read-only socket. The limit is separate, so that its clients can't lock others out.
+/// The most connections to the read-only socket. The limit is separate, so that its clients can't
+/// lock others out.
 const READER_CONNECTIONS_MAX: usize = 256;
 /// How long a stopping server waits for requests in progress. A `stop` with the default grace fits.
 const DRAIN_MAX: Duration = Duration::from_secs(11);
@@ -62,7 +63,8 @@ pub struct ApiServer {
 pub struct BuildCache(Arc<Builder>);
 
 impl BuildCache {
-    /// Removes what no image and no running build uses, as `builder prune` does. Returns the freed bytes.
+    /// Removes what no image and no running build uses, as `builder prune` does. Returns the freed
+    /// bytes.
     ///
     /// # Errors
     /// When the cache's files can't be read or removed.
@@ -176,7 +178,8 @@ impl ApiServer {
 }
 
 impl Serving {
-    /// Serves every client that the listeners, the tunnels and the access port let in. Never returns.
+    /// Serves every client that the listeners, the tunnels and the access port let in. Never
+    /// returns.
     async fn accept(
         &self,
         listeners: &[Listener],
@@ -228,7 +231,8 @@ impl Serving {
     }
 }
 
-/// Looks at the first bytes: no method of HTTP/1 starts like the preface of HTTP/2. `None`: none came.
+/// Looks at the first bytes: no method of HTTP/1 starts like the preface of HTTP/2. `None`: none
+/// came.
 async fn is_http2(
     stream: &UnixStream,
     admitted: &Connection,

@@ -23,8 +23,9 @@ pub struct SocketFile {
 }
 
 impl SocketFile {
-    /// Puts a listening socket at `path`: the previous daemon's if a keeper has it, or else a new one. It becomes
-    /// visible only with its final group and permissions. No daemon may be listening there. Blocks.
+    /// Puts a listening socket at `path`: the previous daemon's if a keeper has it, or else a new
+    /// one. It becomes visible only with its final group and permissions. No daemon may be
+    /// listening there. Blocks.
     pub(crate) fn open(
         path: &Path,
         gid: Option<u32>,
@@ -55,7 +56,8 @@ impl SocketFile {
         ))
     }
 
-    /// Has a keeper hold the socket from now on, so that it survives a crash of this daemon. A failure is logged.
+    /// Has a keeper hold the socket from now on, so that it survives a crash of this daemon. A
+    /// failure is logged.
     pub fn keep(&mut self) {
         let file = self.file.clone();
         let inherited = self.inherited.take();
@@ -72,13 +74,15 @@ impl SocketFile {
         })));
     }
 
-    /// Says whether a container may have the file mounted. If so, dropping this leaves the socket to its keeper; if
-    /// not, the keeper ends. At first only a socket of the previous daemon counts as needed.
+    /// Says whether a container may have the file mounted. If so, dropping this leaves the socket
+    /// to its keeper; if not, the keeper ends. At first only a socket of the previous daemon counts
+    /// as needed.
     pub fn set_needed(&mut self, needed: bool) {
         self.needed = needed;
     }
 
-    /// Whether the `source` of a bind mount now leads to this socket, while the file at `mounted` is another socket.
+    /// Whether the `source` of a bind mount now leads to this socket, while the file at `mounted`
+    /// is another socket.
     pub fn has_replaced(&self, source: &Path, mounted: &Path) -> bool {
         let is_own = |file: &std::fs::Metadata| file.ino() == self.file.inode;
         mounted.symlink_metadata().is_ok_and(|file| file.file_type().is_socket() && !is_own(&file))
@@ -117,7 +121,8 @@ async fn replace_keepers(
     }
 }
 
-/// A bind mount of a missing socket leaves an empty directory in its place. A file with data is never replaced.
+/// A bind mount of a missing socket leaves an empty directory in its place. A file with data is
+/// never replaced.
 fn make_room(socket: &Path) -> io::Result<()> {
     match socket.symlink_metadata().map(|file| file.file_type()) {
         Ok(kind) if kind.is_dir() => std::fs::remove_dir(socket),

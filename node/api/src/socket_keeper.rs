@@ -1,8 +1,9 @@
 //! `shoal socket-keeper`: holds a listening socket of the API from one daemon to the next.
 //!
-//! A bind mount refers to one inode, and no process can bind a socket to an existing inode. A container that has the
-//! socket mounted therefore reaches the next daemon only if the socket stays open. The keeper serves no request.
-//! Its protocol and file names are frozen; docs/explanations/shim-and-netd.md has them.
+//! A bind mount refers to one inode, and no process can bind a socket to an existing inode. A
+//! container that has the socket mounted therefore reaches the next daemon only if the socket stays
+//! open. The keeper serves no request. Its protocol and file names are frozen;
+//! docs/explanations/shim-and-netd.md has them.
 
 use crate::refusal::Refusals;
 use futures_util::StreamExt as _;
@@ -21,7 +22,8 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{UnixListener, UnixStream};
 
-/// How long clients wait for the next daemon after one has ended. A restart fits; afterwards they get an error at once.
+/// How long clients wait for the next daemon after one has ended. A restart fits; afterwards they
+/// get an error at once.
 const RESTART_WAIT: Duration = Duration::from_secs(5);
 /// How long a starting daemon waits for the keeper's answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -48,8 +50,8 @@ impl SocketInode {
         self.is_published() || inode_of(&parked_path(&self.path)) == Some(self.inode)
     }
 
-    /// Moves the file aside while no daemon runs. Mounts follow it. Clients on the host fail at once, and a daemon that
-    /// knows no keeper, such as an older version, finds the path free.
+    /// Moves the file aside while no daemon runs. Mounts follow it. Clients on the host fail at
+    /// once, and a daemon that knows no keeper, such as an older version, finds the path free.
     pub(crate) fn park(&self) -> io::Result<()> {
         if self.is_published() {
             std::fs::rename(&self.path, parked_path(&self.path))
@@ -80,8 +82,8 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Sets the mode of a socket's file, and refuses a symbolic link. A container that has the directory mounted could
-/// otherwise lead the change to any file of the host.
+/// Sets the mode of a socket's file, and refuses a symbolic link. A container that has the
+/// directory mounted could otherwise lead the change to any file of the host.
 pub(crate) fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     let mode = Mode::from_bits_truncate(mode);
     Ok(fchmodat(nix::fcntl::AT_FDCWD, path, mode, FchmodatFlags::NoFollowSymlink)?)
@@ -105,8 +107,9 @@ pub(crate) fn start(file: &SocketInode, listener: &OwnedFd) -> io::Result<StdStr
     Ok(connection)
 }
 
-/// Gets the listening socket for `socket` from its keeper, with the connection that tells the keeper that this daemon
-/// runs. `None` if there is no keeper, or if it has nothing to give. Blocks.
+/// Gets the listening socket for `socket` from its keeper, with the connection that tells the
+/// keeper that this daemon runs. `None` if there is no keeper, or if it has nothing to give.
+/// Blocks.
 pub(crate) fn take(socket: &Path) -> io::Result<Option<(OwnedFd, StdStream)>> {
     let Ok(connection) = StdStream::connect(control_path(socket)) else { return Ok(None) };
     let peer =
@@ -123,7 +126,8 @@ pub(crate) fn take(socket: &Path) -> io::Result<Option<(OwnedFd, StdStream)>> {
     let Some(ControlMessageOwned::ScmRights(numbers)) = message.cmsgs()?.next() else {
         return Ok(None);
     };
-    // SAFETY: the kernel has just opened these descriptors for this process, and nothing else owns them.
+    // SAFETY: the kernel has just opened these descriptors for this process, and nothing else owns
+    // them.
     let own = numbers.into_iter().map(|number| unsafe { OwnedFd::from_raw_fd(number) });
     Ok(own.collect::<Vec<_>>().pop().map(|listener| (listener, connection)))
 }
@@ -133,8 +137,8 @@ pub(crate) async fn closed(mut connection: UnixStream) {
     while connection.read(&mut [0; 16]).await.is_ok_and(|count| count > 0) {}
 }
 
-/// Runs `shoal socket-keeper` until the file with this `inode` is gone. Standard input is the socket that listens at
-/// `socket`, and standard output is the one on which daemons ask for it.
+/// Runs `shoal socket-keeper` until the file with this `inode` is gone. Standard input is the
+/// socket that listens at `socket`, and standard output is the one on which daemons ask for it.
 ///
 /// # Errors
 /// When these descriptors are not listening sockets.
@@ -153,10 +157,12 @@ pub fn socket_keeper_main(socket: PathBuf, inode: u64) -> io::Result<()> {
 }
 
 async fn keep(file: &SocketInode, listener: &OwnedFd, control: UnixListener) -> io::Result<()> {
-    // There may be two for a moment: a daemon that is still stopping, or one that will find the socket in use.
+    // There may be two for a moment: a daemon that is still stopping, or one that will find the
+    // socket in use.
     let mut daemons = FuturesUnordered::new();
     let gone = async {
-        // The second look rules out that a daemon renamed the file between the checks of its two names.
+        // The second look rules out that a daemon renamed the file between the checks of its two
+        // names.
         while file.exists() || file.exists() {
             tokio::time::sleep(WATCH_PERIOD).await;
         }
@@ -164,7 +170,8 @@ async fn keep(file: &SocketInode, listener: &OwnedFd, control: UnixListener) -> 
     let mut gone = std::pin::pin!(gone);
     loop {
         tokio::select! {
-            // The file of a daemon that was killed is parked before the next daemon gets the socket.
+            // The file of a daemon that was killed is parked before the next daemon gets the
+            // socket.
             biased;
             Some(()) = daemons.next() => if daemons.is_empty() {
                 file.park()?;
@@ -192,7 +199,8 @@ async fn keep(file: &SocketInode, listener: &OwnedFd, control: UnixListener) -> 
     }
 }
 
-/// Keeps the clients in containers from waiting for ever while no daemon runs. Returns only with an error.
+/// Keeps the clients in containers from waiting for ever while no daemon runs. Returns only with an
+/// error.
 async fn refuse_clients(listener: &OwnedFd) -> io::Result<()> {
     tokio::time::sleep(RESTART_WAIT).await;
     let listener = UnixListener::from_std(listener.try_clone()?.into())?;

@@ -40,7 +40,8 @@ pub(crate) struct Api {
     pub(crate) stopping: CancellationToken,
 }
 
-/// This node's engine. It knows nothing of stacks, so a handler gets it only through [`Api::engine`].
+/// This node's engine. It knows nothing of stacks, so a handler gets it only through
+/// [`Api::engine`].
 #[derive(Clone)]
 pub(crate) struct GuardedEngine(EngineHandle);
 
@@ -63,7 +64,8 @@ impl Api {
         Ok(&self.engine.0)
     }
 
-    /// This node's engine, for any caller. The code that uses it must itself keep the caller to what it may see and do.
+    /// This node's engine, for any caller. The code that uses it must itself keep the caller to
+    /// what it may see and do.
     pub(crate) const fn engine_unchecked(&self) -> &EngineHandle {
         &self.engine.0
     }

@@ -77,7 +77,8 @@ pub(crate) fn json_records(
     streaming(api, media_type, values.map(move |value| format!("{start}{value}\n").into()))
 }
 
-/// The answer of a route of `/shoal/v1` that has one JSON value on each line. Lines that are ready share a chunk.
+/// The answer of a route of `/shoal/v1` that has one JSON value on each line. Lines that are ready
+/// share a chunk.
 pub(crate) fn v1_lines(
     api: &Api,
     lines: BoxStream<'static, impl Serialize + Send + 'static>,
@@ -125,7 +126,8 @@ pub(crate) fn tar_response(tar: shoal_engine::TarStream) -> Response {
     ([(CONTENT_TYPE, "application/x-tar")], Body::from_stream(tar)).into_response()
 }
 
-/// An answer of JSON objects, each on a line of its own. An error becomes Docker's last object of a stream.
+/// An answer of JSON objects, each on a line of its own. An error becomes Docker's last object of a
+/// stream.
 pub(crate) fn json_lines(
     api: &Api,
     items: impl Stream<Item = ApiResult<impl Serialize + 'static>> + Send + 'static,

@@ -1,6 +1,8 @@
-//! `shoal streams`: carries on the streams and execs of a daemon that has stopped, and exits with the last one.
+//! `shoal streams`: carries on the streams and execs of a daemon that has stopped, and exits with
+//! the last one.
 //!
-//! It is the stopped daemon's own binary, so the format of a [`Job`] needs no version. It accepts no new clients.
+//! It is the stopped daemon's own binary, so the format of a [`Job`] needs no version. It accepts
+//! no new clients.
 
 use crate::feed::{Feed, Wait, wait_line};
 use crate::hangup;
@@ -142,8 +144,8 @@ async fn respond(socket: StdSocket, response: OpenResponse, daemon: &Path) -> io
     socket.write_all(if chunked { LAST_CHUNK } else { b"" }).await
 }
 
-/// Completes a wait. Only a daemon knows about removal, but only the shim is sure to know the exit code, because the
-/// next daemon may remove the container before it can be asked.
+/// Completes a wait. Only a daemon knows about removal, but only the shim is sure to know the exit
+/// code, because the next daemon may remove the container before it can be asked.
 async fn finish_wait(wait: Wait, daemon: &Path) -> Bytes {
     let code = match wait.end {
         Some(end) => Some(end.wait().await.map_or(EXIT_UNKNOWN, |exit| exit.code)),

@@ -1,7 +1,9 @@
-//! Docker's view of the tasks. Swarm replaces a crashed task, and lists it as failed. Here the node repairs the task
-//! with a fresh container, so the list gets a row of its own for each container that was replaced.
+//! Docker's view of the tasks. Swarm replaces a crashed task, and lists it as failed. Here the node
+//! repairs the task with a fresh container, so the list gets a row of its own for each container
+//! that was replaced.
 //!
-//! Such a row is derived from the task's status. It is never stored, and nothing in the cluster acts on it.
+//! Such a row is derived from the task's status. It is never stored, and nothing in the cluster
+//! acts on it.
 
 use shoal_model::task::{ContainerStatus, ExitRecord};
 use shoal_model::{ContainerId, Meta, Task, TaskId, TaskState, TaskStatus, Timestamp};
@@ -53,7 +55,8 @@ fn row(task: &Task, exit: &ExitRecord, container_id: ContainerId, rank: i64) -> 
         }),
         ..TaskStatus::default()
     };
-    // Clients order a slot's tasks by the time of creation, and take the newest for the present one.
+    // Clients order a slot's tasks by the time of creation, and take the newest for the present
+    // one.
     let created_at = Timestamp(task.meta.created_at.0.saturating_sub(rank));
     let origin = Origin { task_id: task.id, container_id };
     let task = Task {
@@ -68,7 +71,8 @@ fn row(task: &Task, exit: &ExitRecord, container_id: ContainerId, rank: i64) -> 
 }
 
 impl Origin {
-    /// The row's id, which is the same on every manager. It is a hash, so a worker can't forge another task's id.
+    /// The row's id, which is the same on every manager. It is a hash, so a worker can't forge
+    /// another task's id.
     pub(crate) fn row_id(self) -> TaskId {
         let both = [&self.task_id.bits().to_be_bytes()[..], self.container_id.as_bytes()].concat();
         let digest = ring::digest::digest(&ring::digest::SHA256, &both);
@@ -84,7 +88,8 @@ mod tests {
     use shoal_model::task::ExitCause;
     use shoal_model::testing;
 
-    /// `exits` are pairs of a container's number and its exit code. The task's own container is `current`.
+    /// `exits` are pairs of a container's number and its exit code. The task's own container is
+    /// `current`.
     fn task(state: TaskState, current: u8, exits: &[(u8, i32)]) -> Task {
         let id = |number| ContainerId::from_bytes([number; 32]);
         let exits = exits.iter().map(|&(number, exit_code)| ExitRecord {

@@ -28,8 +28,8 @@ pub(crate) fn now() -> Timestamp {
     SystemTime::now().into()
 }
 
-/// Reads what clients send for `since` and `until`: Unix seconds with an optional fraction, RFC 3339, or a span before
-/// `now` (`10m`). `0` and the empty text mean "not set".
+/// Reads what clients send for `since` and `until`: Unix seconds with an optional fraction, RFC
+/// 3339, or a span before `now` (`10m`). `0` and the empty text mean "not set".
 pub(crate) fn parse_time(field: &str, text: &str, now: Timestamp) -> ApiResult<Option<Timestamp>> {
     if text.is_empty() || text == "0" {
         return Ok(None);

@@ -1,7 +1,7 @@
 //! Bounds the requests of callers who are not root that are worked on at a time.
 //!
-//! One request may copy every task of the cluster, walk the files of every container, or call every node. A response that
-//! streams gives up its turn once its headers are ready.
+//! One request may copy every task of the cluster, walk the files of every container, or call every
+//! node. A response that streams gives up its turn once its headers are ready.
 
 use crate::caller::Caller;
 use parking_lot::Mutex;
@@ -16,7 +16,8 @@ const TEAM_TURNS: usize = 24;
 /// For one of them, so that a request that stalls keeps only its own identity waiting.
 const IDENTITY_TURNS: usize = 4;
 
-/// The queues of one daemon. Readers and the team have separate ones, so neither can starve the other.
+/// The queues of one daemon. Readers and the team have separate ones, so neither can starve the
+/// other.
 pub(crate) struct Turns {
     readers: Arc<Semaphore>,
     team: Arc<Semaphore>,
@@ -38,7 +39,8 @@ impl Turns {
         }
     }
 
-    /// Waits for the caller's turn. `None` at once if this request needs none. The port bounds strangers by itself.
+    /// Waits for the caller's turn. `None` at once if this request needs none. The port bounds
+    /// strangers by itself.
     pub(crate) async fn take(&self, caller: &Caller, path: &str) -> Option<Turn> {
         let queues = if caller.is_reader() && !is_free_for_readers(path) {
             vec![Arc::clone(&self.readers)]
@@ -67,12 +69,14 @@ impl Turns {
     }
 }
 
-/// A ping costs nothing. Statistics mostly wait for their second sample, and a monitor asks for all of them at once.
+/// A ping costs nothing. Statistics mostly wait for their second sample, and a monitor asks for all
+/// of them at once.
 fn is_free_for_readers(path: &str) -> bool {
     path == "/_ping" || (path.starts_with("/containers/") && path.ends_with("/stats"))
 }
 
-/// The requests of one build wait for each other, so in a queue they could wait forever. The builder has its own bounds.
+/// The requests of one build wait for each other, so in a queue they could wait forever. The
+/// builder has its own bounds.
 fn is_free_for_team(path: &str) -> bool {
     matches!(path, "/_ping" | "/build" | "/build/cancel" | "/session" | "/grpc")
         || path.starts_with("/shoal/v1/build/contexts/")

@@ -14,7 +14,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum amount drained from an abandoned request: 1 GiB. A client that has its response stops long before.
+/// Maximum amount drained from an abandoned request: 1 GiB. A client that has its response stops
+/// long before.
 const REST_BYTES_MAX: usize = 1 << 30;
 /// How long it may take.
 const REST_TIME_MAX: Duration = Duration::from_secs(10);

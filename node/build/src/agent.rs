@@ -1,4 +1,5 @@
-//! The socket of `RUN --mount=type=ssh`. It leads to the client's agent for as long as the step runs.
+//! The socket of `RUN --mount=type=ssh`. It leads to the client's agent for as long as the step
+//! runs.
 
 use crate::client::Client;
 use futures_util::FutureExt as _;

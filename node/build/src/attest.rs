@@ -1,4 +1,5 @@
-//! Attestations for a build's result: SLSA provenance, and the SBOM of a generator. The generator is hostile.
+//! Attestations for a build's result: SLSA provenance, and the SBOM of a generator. The generator
+//! is hostile.
 
 use crate::cache::now;
 use crate::confine::create_container;

@@ -116,7 +116,8 @@ impl Builder {
         }
     }
 
-    /// From now on, builds ask `source` for the steps that this node's cache lacks. Only the first call counts.
+    /// From now on, builds ask `source` for the steps that this node's cache lacks. Only the first
+    /// call counts.
     pub fn set_neighbours(&self, source: Arc<dyn StepSource>) {
         self.neighbours.get_or_init(|| source);
     }
@@ -136,7 +137,8 @@ impl Builder {
         })
     }
 
-    /// Removes the containers and files of builds that the last daemon did not finish. Only the first call does anything.
+    /// Removes the containers and files of builds that the last daemon did not finish. Only the
+    /// first call does anything.
     pub fn recover(&self) -> BoxFuture<'_, &()> {
         Box::pin(self.recovered.get_or_init(|| async {
             if let Err(err) = self.workspace.recover(&self.engine).await {
@@ -157,8 +159,8 @@ impl Builder {
         })
     }
 
-    /// The fingerprints of the context that is kept under `name`. They are empty if there is none. Each stack has its
-    /// own names.
+    /// The fingerprints of the context that is kept under `name`. They are empty if there is none.
+    /// Each stack has its own names.
     pub fn kept_context<'a>(
         &'a self,
         stack: Option<&'a str>,
@@ -167,7 +169,8 @@ impl Builder {
         Box::pin(async move { kept_context::fingerprints(self.cache().await?, stack, name).await })
     }
 
-    /// Receives the differences from the context that is kept under `name`, and returns the whole archive.
+    /// Receives the differences from the context that is kept under `name`, and returns the whole
+    /// archive.
     ///
     /// Fails with [`BuildError::StaleContext`] if they refer to a context that is no longer kept.
     pub fn apply_delta<'a>(
@@ -202,7 +205,8 @@ impl Builder {
         Fetcher { workspace: &self.workspace, engine: &self.engine, options: None }
     }
 
-    /// The broken rules of `--check`. Unless it `asks_registries`, rules about base images skip those that this node lacks.
+    /// The broken rules of `--check`. Unless it `asks_registries`, rules about base images skip
+    /// those that this node lacks.
     pub fn check<'a>(
         &'a self,
         build: &'a Build,
@@ -214,7 +218,8 @@ impl Builder {
         })
     }
 
-    /// Fails if the build would not get an image that its target needs. It fetches no layer, and reads no other file.
+    /// Fails if the build would not get an image that its target needs. It fetches no layer, and
+    /// reads no other file.
     pub fn check_images<'a>(&'a self, build: &'a Build) -> BoxFuture<'a, Result<()>> {
         let Build { context, plan, options, .. } = build;
         Box::pin(check_images(self.engine.image_store(), (context, plan, options)))
@@ -243,9 +248,11 @@ impl Builder {
         Ok(Some(self.turns.take(stack).await))
     }
 
-    /// Builds the image. To stop it, use `cancel` and go on polling: the future removes its containers before it ends.
+    /// Builds the image. To stop it, use `cancel` and go on polling: the future removes its
+    /// containers before it ends.
     ///
-    /// The Dockerfile decides how much a build computes, so no part of it runs on the threads of the caller's runtime.
+    /// The Dockerfile decides how much a build computes, so no part of it runs on the threads of
+    /// the caller's runtime.
     pub fn run(
         self: &Arc<Self>,
         build: Build,

@@ -1,7 +1,8 @@
-//! Results of earlier steps, by a digest of all that went into them; the directories of `--mount=type=cache`; and
-//! those of kept contexts, which are treated like them.
+//! Results of earlier steps, by a digest of all that went into them; the directories of
+//! `--mount=type=cache`; and those of kept contexts, which are treated like them.
 //!
-//! The list is only a hint. Layers are in the image store, and a record whose image is gone is a miss.
+//! The list is only a hint. Layers are in the image store, and a record whose image is gone is a
+//! miss.
 
 use crate::error::{Result, blocking, failed};
 use crate::workspace::private_dir;
@@ -71,7 +72,8 @@ pub struct CacheUsage {
     pub used: Timestamp,
     pub uses: u64,
     pub bytes: u64,
-    /// Whether the entry is a directory, as that of a cache mount is, rather than the result of a step.
+    /// Whether the entry is a directory, as that of a cache mount is, rather than the result of a
+    /// step.
     pub is_mount: bool,
     /// Whether the entry is the last context of a client.
     pub is_context: bool,
@@ -85,7 +87,8 @@ pub struct CacheUsage {
 /// Selects the cache entries that a prune removes.
 pub struct PruneOptions<'a> {
     pub select: &'a (dyn Fn(&CacheUsage) -> bool + Sync),
-    /// Pruning stops once the cache's unshared bytes are down to this number. `None` sets no such limit.
+    /// Pruning stops once the cache's unshared bytes are down to this number. `None` sets no such
+    /// limit.
     pub keep_bytes: Option<u64>,
 }
 

@@ -1,4 +1,5 @@
-//! Gathers what the rules of `--check` need to know, and finds out whether a build would get its images.
+//! Gathers what the rules of `--check` need to know, and finds out whether a build would get its
+//! images.
 
 use crate::context::Context;
 use crate::error::{Result, blocking, invalid};
@@ -65,8 +66,8 @@ pub(crate) async fn check(
     .await?
 }
 
-/// Fails if the target needs an image that the build would not get. One of the build's own names counts as there, so
-/// that a caller can list what it builds first.
+/// Fails if the target needs an image that the build would not get. One of the build's own names
+/// counts as there, so that a caller can list what it builds first.
 pub(crate) async fn check_images(
     store: &ImageStore,
     (context, plan, options): (&Context, &Plan, &BuildOptions),

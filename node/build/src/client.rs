@@ -1,4 +1,5 @@
-//! Resources that a client can provide to a running build. The builder requests only what a step needs.
+//! Resources that a client can provide to a running build. The builder requests only what a step
+//! needs.
 
 use crate::error::{Result, failed, invalid};
 use futures_util::future::BoxFuture;
@@ -35,7 +36,8 @@ pub trait Client: Send + Sync {
     /// A blob from one of its OCI layouts.
     fn blob(&self, layout: &str, digest: &Digest) -> Blob;
 
-    /// Writes an image into one of its OCI layouts, and returns the descriptor for that layout's list.
+    /// Writes an image into one of its OCI layouts, and returns the descriptor for that layout's
+    /// list.
     fn put_image<'a>(
         &'a self,
         layout: &'a str,

@@ -1,7 +1,7 @@
 //! What a build for one stack may do. See docs/reference/images-of-stacks.md.
 //!
-//! Whoever asks for such a build is not root. It gets nothing that this node has or can reach, apart from the stack's own
-//! images and those that an admin has allowed.
+//! Whoever asks for such a build is not root. It gets nothing that this node has or can reach,
+//! apart from the stack's own images and those that an admin has allowed.
 
 use crate::error::{BuildError, Result};
 use crate::options::{BuildOptions, CachePlace, KeepContainers, NamedContext};

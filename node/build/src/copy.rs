@@ -1,4 +1,5 @@
-//! COPY, ADD and WORKDIR. They write through an overlay on the stage's layers, so its links work as in a container.
+//! COPY, ADD and WORKDIR. They write through an overlay on the stage's layers, so its links work as
+//! in a container.
 
 use crate::address;
 use crate::client::{Input, permit};
@@ -280,7 +281,8 @@ fn lone_file(scratch: &Scratch, name: &Path, mode: u32) -> Result<CopySource> {
 }
 
 impl Destination {
-    /// If nothing that the sources bring exists yet, the copy only meets the directories on its way: these are described.
+    /// If nothing that the sources bring exists yet, the copy only meets the directories on its
+    /// way: these are described.
     fn way_if_free(
         &self,
         sources: &[CopySource],

@@ -1,4 +1,5 @@
-//! `--cache-to`: sends the steps of a build away as an image of their layers. It is only a list, and not meant to be run.
+//! `--cache-to`: sends the steps of a build away as an image of their layers. It is only a list,
+//! and not meant to be run.
 
 use crate::error::{Result, failed, invalid};
 use crate::job::Job;

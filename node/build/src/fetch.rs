@@ -34,13 +34,14 @@ const GIT_MEMORY_BYTES_MAX: u64 = 2 << 30;
 /// A server can make `git` print without end.
 const GIT_OUTPUT_BYTES_MAX: u64 = 64 << 10;
 const SSH_SETTING: &str = "core.sshCommand";
-/// Runs ssh without this machine's settings and keys. As in BuildKit, any host key is accepted unless
-/// `/etc/ssh/ssh_known_hosts` has another for that server.
+/// Runs ssh without this machine's settings and keys. As in BuildKit, any host key is accepted
+/// unless `/etc/ssh/ssh_known_hosts` has another for that server.
 const BARE_SSH: &str = "ssh -F /dev/null -o IdentityFile=none -o BatchMode=yes -o PreferredAuthentications=publickey \
     -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=accept-new -o LogLevel=ERROR \
     -o ConnectTimeout=30 -o ServerAliveInterval=40";
 
-/// Writes the body of a URL to a new file, and returns its digest. The file has the time of `Last-Modified`, or else of
+/// Writes the body of a URL to a new file, and returns its digest. The file has the time of
+/// `Last-Modified`, or else of
 /// 1970. The names of the secrets are BuildKit's.
 pub(crate) async fn download(
     engine: &EngineHandle,
@@ -191,7 +192,8 @@ impl Cloning<'_> {
         Ok(Some((dir, listener)))
     }
 
-    /// git's settings for BuildKit's secrets `GIT_AUTH_HEADER` and `GIT_AUTH_TOKEN`, which may end in `.HOST`.
+    /// git's settings for BuildKit's secrets `GIT_AUTH_HEADER` and `GIT_AUTH_TOKEN`, which may end
+    /// in `.HOST`.
     async fn login(&self, url: Option<&Url>) -> Result<Vec<(String, String)>> {
         let Some(url) = url else { return Ok(Vec::new()) };
         let scheme = url.scheme();
@@ -280,8 +282,8 @@ async fn git(
     }
 }
 
-/// Starts a program in the [`sandbox`], from a thread that lasts until the sender is dropped. The kernel kills the program when
-/// that thread ends, and any of tokio's threads may end early.
+/// Starts a program in the [`sandbox`], from a thread that lasts until the sender is dropped. The
+/// kernel kills the program when that thread ends, and any of tokio's threads may end early.
 async fn start_confined(mut command: Command) -> io::Result<(Child, mpsc::Sender<Infallible>)> {
     sandbox().confine(command.as_std_mut());
     let (started, starting) = tokio::sync::oneshot::channel();
@@ -315,10 +317,12 @@ async fn start_of(pipe: Option<impl tokio::io::AsyncRead + Unpin>) -> Result<Str
     Ok(String::from_utf8_lossy(&start).trim().to_owned())
 }
 
-/// A process group that is killed when this is dropped, or when the daemon dies. git's helpers do not end with git.
+/// A process group that is killed when this is dropped, or when the daemon dies. git's helpers do
+/// not end with git.
 struct Group {
     id: Pid,
-    /// Waits for the end of a pipe that only the daemon holds. Until it is reaped, no other group can get the id.
+    /// Waits for the end of a pipe that only the daemon holds. Until it is reaped, no other group
+    /// can get the id.
     _leader: Child,
 }
 

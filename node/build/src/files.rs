@@ -1,4 +1,5 @@
-//! Private copies of the files that a build reads: from an archive, a URL, or a directory of the client.
+//! Private copies of the files that a build reads: from an archive, a URL, or a directory of the
+//! client.
 
 use crate::address;
 use crate::client::{Archive, Client, Input, Secrets, permit};
@@ -144,7 +145,8 @@ impl<'a> Fetcher<'a> {
     }
 }
 
-/// A context. It is fetched when a step first reads it, and from a directory only as far as that step reads.
+/// A context. It is fetched when a step first reads it, and from a directory only as far as that
+/// step reads.
 pub(crate) struct Supply {
     from: ContextOrigin,
     state: Mutex<Fetched>,
@@ -236,8 +238,8 @@ fn unpack(tar: &mut dyn BufRead, scratch: Scratch) -> io::Result<Files> {
     Ok(Files { root: root.into(), origin: Origin::Archive, _dir: scratch })
 }
 
-/// Marks an error as the client's if the names and entries of its context can cause it. Others, such as a full disk,
-/// stay the node's.
+/// Marks an error as the client's if the names and entries of its context can cause it. Others,
+/// such as a full disk, stay the node's.
 pub(crate) fn blame_context(err: io::Error) -> io::Error {
     const CAUSES: [Errno; 11] = [
         Errno::ENOENT,

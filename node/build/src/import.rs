@@ -1,4 +1,5 @@
-//! Steps that were carried out elsewhere: the seam for other caches than the node's own, and `--cache-from`.
+//! Steps that were carried out elsewhere: the seam for other caches than the node's own, and
+//! `--cache-from`.
 //!
 //! Any image that Shoal has built lists its steps, so an exported cache is an ordinary image.
 
@@ -28,8 +29,8 @@ pub struct CachedStep {
 
 /// A place that may have the results of steps.
 pub trait StepSource: Send + Sync {
-    /// Brings the step with this key to this node. Its layer will lie on `below`. An error is shown as a warning, and
-    /// counts as a miss. The future is dropped if the build is cancelled.
+    /// Brings the step with this key to this node. Its layer will lie on `below`. An error is shown
+    /// as a warning, and counts as a miss. The future is dropped if the build is cancelled.
     fn find<'a>(
         &'a self,
         key: &'a Digest,
@@ -105,7 +106,8 @@ pub(crate) async fn open_remote(
     store.layout_image(top, platform, blobs).await.map_err(ImportError::unavailable)
 }
 
-/// Opens one value of `--cache-from`: an image of this node, or else a remote one. An error is only a warning.
+/// Opens one value of `--cache-from`: an image of this node, or else a remote one. An error is only
+/// a warning.
 pub(crate) async fn open(
     store: &ImageStore,
     name: &str,

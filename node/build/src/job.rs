@@ -1,6 +1,8 @@
-//! State shared by the stages of one build: images, the cache, each other's results, and the client connection.
+//! State shared by the stages of one build: images, the cache, each other's results, and the client
+//! connection.
 //!
-//! Cancellation is cooperative. Only waits are cut short, so no step is dropped between making and removing a container.
+//! Cancellation is cooperative. Only waits are cut short, so no step is dropped between making and
+//! removing a container.
 
 use crate::cache::{Cache, Record};
 use crate::client::{Input, permit};
@@ -96,8 +98,8 @@ impl Job<'_> {
         self.unless_cancelled(self.slots[index].result.wait()).await
     }
 
-    /// The files of the named context, stage or image that `from` names, or else of the context. Those that `paths`
-    /// don't match may be missing.
+    /// The files of the named context, stage or image that `from` names, or else of the context.
+    /// Those that `paths` don't match may be missing.
     pub(crate) async fn files(
         &self,
         from: Option<&str>,
@@ -185,7 +187,8 @@ impl Job<'_> {
             self.unless_cancelled(permit(self.options.client.as_deref(), Input::Image(&reference)))
                 .await??;
         }
-        // A short id prefix is not accepted, or a Dockerfile could guess the steps of other people's builds.
+        // A short id prefix is not accepted, or a Dockerfile could guess the steps of other
+        // people's builds.
         let digits = name.strip_prefix("sha256:").unwrap_or(name);
         let is_meant =
             |image: &Image| digits.len() >= ID_DIGITS_MIN || !image.id.hex().starts_with(digits);
@@ -234,7 +237,8 @@ impl Job<'_> {
             .ok_or_else(|| invalid(format!("image `{name}` was removed during the build")))
     }
 
-    /// Lists an image in the provenance: with the digest that it has in its registry, or else on this node.
+    /// Lists an image in the provenance: with the digest that it has in its registry, or else on
+    /// this node.
     fn add_material(&self, name: &str, image: &Image, platform: &Platform) {
         if self.options.attest.provenance.is_none() {
             return;
@@ -263,7 +267,8 @@ impl Job<'_> {
         Ok(self.unless_cancelled(both).await?.0?)
     }
 
-    /// Fetches an image without a name. A pull would move the name away from the image that runs on this node.
+    /// Fetches an image without a name. A pull would move the name away from the image that runs on
+    /// this node.
     async fn fetch_unnamed(&self, name: &str, wanted: Platform, step: usize) -> Result<Image> {
         let opening = import::open_remote(self.engine.image_store(), name, &wanted, &self.options);
         let remote = self.unless_cancelled(opening).await?;
@@ -350,8 +355,9 @@ impl Job<'_> {
         if known.is_some_and(|known| (known.created, known.image.as_ref()) == (found.created, id)) {
             stage.advance(&miss.key, text, self.time(found.created), files);
         } else {
-            // Only this build has chosen to trust the caches that it imports. Their steps are stored under another key,
-            // which other builds don't find, and which only keeps their layers from being removed.
+            // Only this build has chosen to trust the caches that it imports. Their steps are
+            // stored under another key, which other builds don't find, and which only keeps their
+            // layers from being removed.
             let own_key = if is_imported { miss.key.imported() } else { miss.key.clone() };
             self.remember(stage, (miss, own_key), found.created, files).await?;
         }
@@ -462,7 +468,8 @@ impl Job<'_> {
         self.cache.insert(own_key.0, record).await
     }
 
-    /// Adds a step that changes no file. Its time is cached, so that the same build gives the same image id.
+    /// Adds a step that changes no file. Its time is cached, so that the same build gives the same
+    /// image id.
     pub(crate) async fn note(&self, stage: &mut Stage, text: &str) -> Result<()> {
         let inputs = StepInputs::Settings {
             below: stage.top().cloned(),

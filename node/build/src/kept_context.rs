@@ -1,4 +1,5 @@
-//! The archive of the last context under each name, so that a far client sends only what has changed since.
+//! The archive of the last context under each name, so that a far client sends only what has
+//! changed since.
 //!
 //! A kept context is an entry of the cache. It is counted, trimmed and pruned like the others.
 
@@ -50,7 +51,8 @@ pub(crate) async fn receive(
     let replaced = blocking(RECEIVING, move || {
         let outcome = replace(&dir, &scratch, &mut delta);
         if matches!(outcome, Err(DeltaError::Stale)) {
-            // A client that is still sending would see a broken connection, and not the answer that makes it try again.
+            // A client that is still sending would see a broken connection, and not the answer that
+            // makes it try again.
             io::copy(&mut delta, &mut io::sink())?;
         }
         Ok(outcome)

@@ -72,7 +72,8 @@ pub(crate) struct CopyInputs<'a> {
 pub(crate) enum CopyBase {
     /// `--link` copies into an empty root.
     Nothing,
-    /// The copy replaces nothing, so only its resolved destination and the directories above it count.
+    /// The copy replaces nothing, so only its resolved destination and the directories above it
+    /// count.
     Directories {
         path: Vec<u8>,
         ancestors: Vec<Option<Ancestor>>,
@@ -97,13 +98,15 @@ impl CacheKey {
         Self(digest_of(&(KEY_VERSION, machine, epoch, inputs)))
     }
 
-    /// The key under which an imported step is recorded. No step has it, so other builds never use the import.
+    /// The key under which an imported step is recorded. No step has it, so other builds never use
+    /// the import.
     pub(crate) fn imported(&self) -> Self {
         Self(sha256(format!("imported {}", self.0)))
     }
 }
 
-/// Names the directory of a cache mount. `access` is its owner and mode, and `seed` the digest of its first files.
+/// Names the directory of a cache mount. `access` is its owner and mode, and `seed` the digest of
+/// its first files.
 pub(crate) fn mount_key(
     namespace: &str,
     id: &Path,
@@ -113,7 +116,8 @@ pub(crate) fn mount_key(
     digest_of(&("mount", namespace, id, access, seed))
 }
 
-/// Turns the key of a step, a cache mount or a kept context into one that only the builds of `stack` have.
+/// Turns the key of a step, a cache mount or a kept context into one that only the builds of
+/// `stack` have.
 pub(crate) fn in_stack(stack: Option<&str>, key: Digest) -> Digest {
     match stack {
         Some(stack) => digest_of(&("stack", stack, key)),
@@ -185,7 +189,8 @@ mod tests {
         assert_eq!(keys[0], key);
     }
 
-    /// Nodes and exported caches share keys. If this fails, the encoding has changed: raise `KEY_VERSION`.
+    /// Nodes and exported caches share keys. If this fails, the encoding has changed: raise
+    /// `KEY_VERSION`.
     #[test]
     fn keys_are_the_same_in_every_build_of_the_daemon() {
         let inputs = StepInputs::Workdir { below: None, path: "/app", user: "me" };

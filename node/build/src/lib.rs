@@ -1,32 +1,35 @@
-//! Builds images from Dockerfiles. Each RUN is an ordinary container of the engine. See docs/reference/builder.md.
+//! Builds images from Dockerfiles. Each RUN is an ordinary container of the engine. See
+//! docs/reference/builder.md.
 //!
-//! A caller passes a [`ContextSource`] and [`BuildOptions`], reads [`Progress`] from a channel, and cancels the build
-//! with a token. Only [`buildkit`] knows a protocol.
+//! A caller passes a [`ContextSource`] and [`BuildOptions`], reads [`Progress`] from a channel, and
+//! cancels the build with a token. Only [`buildkit`] knows a protocol.
 //!
 //! # Modules
 //!
-//! * `builder` has the entry points. `plan` finds the stages of a Dockerfile, `solve` runs them, and `finish` turns the
-//!   result into an image.
+//! * `builder` has the entry points. `plan` finds the stages of a Dockerfile, `solve` runs them,
+//!   and `finish` turns the result into an image.
 //! * `run` and `copy` carry out the instructions that make layers.
-//! * `key` computes cache keys, and `cache` keeps the results of earlier steps. `import` and `export` exchange them
-//!   with other caches.
-//! * `kept_context` keeps the last context of a far client in that cache, so that it sends only what has changed.
-//! * `confine` keeps a build to one stack, and `origin` decides which images of the node a build may take.
-//!   `turns` bounds how many such builds run at once.
+//! * `key` computes cache keys, and `cache` keeps the results of earlier steps. `import` and
+//!   `export` exchange them with other caches.
+//! * `kept_context` keeps the last context of a far client in that cache, so that it sends only
+//!   what has changed.
+//! * `confine` keeps a build to one stack, and `origin` decides which images of the node a build
+//!   may take. `turns` bounds how many such builds run at once.
 //! * `attest`, `provenance` and `materials` make provenance and SBOMs.
 //! * `outline` answers `--call`, without any I/O.
-//! * [`buildkit`] has the gRPC services that buildx calls. It does not interpret LLB, and keeps no state on disk. See
-//!   docs/reference/buildkit.md.
+//! * [`buildkit`] has the gRPC services that buildx calls. It does not interpret LLB, and keeps no
+//!   state on disk. See docs/reference/buildkit.md.
 //!
 //! # What it never does
 //!
-//! This crate has no way of its own to start a container or to store a layer. It uses the engine and the image store
-//! for both.
+//! This crate has no way of its own to start a container or to store a layer. It uses the engine
+//! and the image store for both.
 //!
 //! # Invariants
 //!
 //! * The Dockerfile and the context are treated as hostile. Neither can name a file of the host.
-//! * A build for a stack shares no step, cache mount or kept context with another stack, or with an admin.
+//! * A build for a stack shares no step, cache mount or kept context with another stack, or with an
+//!   admin.
 //! * A build ends only after all of its containers have ended.
 //! * The cache only saves time: the result is the same without it.
 //! * A cache key covers the content of the files that a step reads, and never their names alone.

@@ -21,7 +21,8 @@ impl Material {
     }
 }
 
-/// The build's materials, each with whether it is a context. Contexts are fetched once for all platforms.
+/// The build's materials, each with whether it is a context. Contexts are fetched once for all
+/// platforms.
 #[derive(Default)]
 pub(crate) struct Materials(Mutex<BTreeMap<Material, bool>>);
 

@@ -15,7 +15,8 @@ pub(crate) enum MountType {
     Ssh,
 }
 
-/// The options of one mount. An empty text is a missing option. Those that its type has no use for have no effect.
+/// The options of one mount. An empty text is a missing option. Those that its type has no use for
+/// have no effect.
 #[derive(Default)]
 pub(crate) struct MountSpec {
     pub(crate) kind: MountType,
@@ -36,7 +37,8 @@ pub(crate) struct MountSpec {
 }
 
 impl MountSpec {
-    /// Expands each value by itself, so that a variable can't add options. Of a repeated option, the last counts.
+    /// Expands each value by itself, so that a variable can't add options. Of a repeated option,
+    /// the last counts.
     pub(crate) fn parse(text: &str, scope: &Scope) -> Result<Self> {
         let mut spec = Self::default();
         for (key, value) in options(text) {
@@ -86,7 +88,8 @@ pub(crate) fn written(text: &str, keys: &[&str]) -> Option<String> {
     found.map(|(_, value)| value).filter(|value| !value.is_empty())
 }
 
-/// The fields of a line of CSV, each as a key in lower case and a value. Without `=` the value is `true`.
+/// The fields of a line of CSV, each as a key in lower case and a value. Without `=` the value is
+/// `true`.
 fn options(text: &str) -> impl Iterator<Item = (String, String)> {
     let mut quoted = false;
     let is_gap = move |letter| {

@@ -31,7 +31,8 @@ pub(crate) enum MountKind {
     /// A copy, so that writes are discarded.
     Bind(CopySource),
     Cache {
-        /// Names the directory. It covers the content of the seed, so that another seed gives another directory.
+        /// Names the directory. It covers the content of the seed, so that another seed gives
+        /// another directory.
         key: Digest,
         exclusive: bool,
         /// The files that a new directory starts with.
@@ -47,8 +48,8 @@ pub(crate) enum MountKind {
 }
 
 impl Mount {
-    /// Finds the mount's source, and adds its variables to `env`. Returns the digest of the files that it brings too.
-    /// `None`: it is only a variable, or optional and not given.
+    /// Finds the mount's source, and adds its variables to `env`. Returns the digest of the files
+    /// that it brings too. `None`: it is only a variable, or optional and not given.
     pub(crate) async fn resolve(
         job: &Job<'_>,
         stage: &Stage,
@@ -118,7 +119,8 @@ impl Mount {
     }
 }
 
-/// The files that `from` and `source` name, with their digest. A name alone must never stand for them in a key.
+/// The files that `from` and `source` name, with their digest. A name alone must never stand for
+/// them in a key.
 async fn source(job: &Job<'_>, stage: &Stage, spec: &MountSpec) -> Result<(CopySource, Digest)> {
     let from = Some(spec.from.as_str()).filter(|from| !from.is_empty());
     let root = job.files(from, std::slice::from_ref(&spec.source), stage).await?;
@@ -169,7 +171,8 @@ async fn secret(
     Ok(secret.filter(|_| !spec.target.is_empty()).map(MountKind::Secret))
 }
 
-/// Gives the mount its default target, and `env` the path of the socket. `None`: the client lends no such agent.
+/// Gives the mount its default target, and `env` the path of the socket. `None`: the client lends
+/// no such agent.
 async fn ssh_agent(
     job: &Job<'_>,
     stage: &Stage,

@@ -26,8 +26,8 @@ pub struct BuildOptions {
     pub contexts: BTreeMap<String, NamedContext>,
     /// The stage to build; `None`: the last.
     pub target: Option<String>,
-    /// As in Docker's classic builder: without a target, unused stages without a name are built too, and `cache_from`
-    /// replaces the node's own cache.
+    /// As in Docker's classic builder: without a target, unused stages without a name are built
+    /// too, and `cache_from` replaces the node's own cache.
     pub is_classic: bool,
     pub names: Vec<Reference>,
     /// The result is only exported or built upon, and does not appear among the images.
@@ -36,7 +36,8 @@ pub struct BuildOptions {
     pub labels: Labels,
     /// `None`: images on this node are used whatever their platform.
     pub platform: Option<Platform>,
-    /// Further platforms, which are built one by one after `platform` and share an image index with it.
+    /// Further platforms, which are built one by one after `platform` and share an image index with
+    /// it.
     pub more_platforms: Vec<Platform>,
     pub form: Form,
     pub attest: Attest,
@@ -45,8 +46,8 @@ pub struct BuildOptions {
     pub no_cache: bool,
     /// Stages that are built without the cache.
     pub no_cache_stages: Vec<String>,
-    /// Images, on this node or else in a registry, whose steps are preferred to the node's cache. One in a layout of
-    /// the client is named `oci-layout://ID@DIGEST`.
+    /// Images, on this node or else in a registry, whose steps are preferred to the node's cache.
+    /// One in a layout of the client is named `oci-layout://ID@DIGEST`.
     pub cache_from: Vec<String>,
     pub cache_to: Vec<CacheExport>,
     /// `RUN --security=insecure` may run in a privileged container.
@@ -62,9 +63,11 @@ pub struct BuildOptions {
     pub credentials: BTreeMap<String, RegistryAuth>,
     /// The secrets for `RUN --mount=type=secret`, by id.
     pub secrets: BTreeMap<String, Vec<u8>>,
-    /// The client to ask for directories and SSH agents, and for credentials and secrets that are not given here.
+    /// The client to ask for directories and SSH agents, and for credentials and secrets that are
+    /// not given here.
     pub client: Option<Arc<dyn Client>>,
-    /// The budget for expanding words and matching patterns on all platforms. Cancelling it ends that work.
+    /// The budget for expanding words and matching patterns on all platforms. Cancelling it ends
+    /// that work.
     pub budget: Budget,
     /// An output sends the result to a registry.
     pub pushes: bool,

@@ -1,4 +1,5 @@
-//! Where a build takes an image from: this node, or a registry. All names in a build are looked up here.
+//! Where a build takes an image from: this node, or a registry. All names in a build are looked up
+//! here.
 
 use crate::error::{BuildError, invalid};
 use crate::options::BuildOptions;
@@ -16,7 +17,8 @@ pub(crate) fn local(store: &ImageStore, name: &str, options: &BuildOptions) -> O
     (stack_of(&allowed).is_some() || image.is_in_repository_of(&allowed)).then_some(image)
 }
 
-/// An image of the stack that the build is confined to. The name may be the one that a Compose file has built it under.
+/// An image of the stack that the build is confined to. The name may be the one that a Compose file
+/// has built it under.
 pub(crate) fn own(store: &ImageStore, name: &str, options: &BuildOptions) -> Option<Image> {
     let stack = options.stack()?;
     let renamed = Reference::parse(name).ok().and_then(|name| name_in(stack, &name).ok());
@@ -35,7 +37,8 @@ pub(crate) fn registry_reach(options: &BuildOptions, name: &Reference) -> Reach 
     if is_allowed { Reach::Anywhere } else { reach(options) }
 }
 
-/// The error for an image that no registry has given. It is the same whether or not this node has the image.
+/// The error for an image that no registry has given. It is the same whether or not this node has
+/// the image.
 pub(crate) fn unavailable(name: &str, options: &BuildOptions, why: impl ToString) -> BuildError {
     let why = why.to_string();
     let reference = parse_unambiguous(name).filter(|name| stack_of(name).is_none());

@@ -8,7 +8,8 @@ use shoal_dockerfile::{
 use shoal_image::machine_platform;
 use std::ops::Range;
 
-/// Build arguments that reach every RUN without an ARG, in either case. They are in no cache key and no history.
+/// Build arguments that reach every RUN without an ARG, in either case. They are in no cache key
+/// and no history.
 const PROXY_ARGS: [&str; 5] = ["HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY"];
 /// Each one may hold the settings of a whole image.
 const STAGES_MAX: usize = 512;
@@ -35,7 +36,8 @@ pub(crate) struct StagePlan {
 
 impl Plan {
     pub(crate) fn new(text: &str, options: &BuildOptions) -> Result<Self> {
-        // The text counts against the budget each time, because each platform has a plan of its own.
+        // The text counts against the budget each time, because each platform has a plan of its
+        // own.
         options.budget.keep(text.len())?;
         let file = Dockerfile::parse(text)?;
         let is_strict = CheckOptions::of(&file, &options.args)?.is_fatal;
@@ -175,8 +177,8 @@ impl Plan {
         })
     }
 
-    /// The stage that `--from` names in stage `user`; `None`: it names an image. Only earlier stages can be used, so
-    /// stages never wait for each other in a circle.
+    /// The stage that `--from` names in stage `user`; `None`: it names an image. Only earlier
+    /// stages can be used, so stages never wait for each other in a circle.
     pub(crate) fn source(&self, from: &str, user: usize) -> Result<Option<usize>> {
         match self
             .named_before(from, user)

@@ -68,7 +68,8 @@ pub(crate) async fn run(
         }),
     );
     let text = format!("RUN {}", command.join(" "));
-    // The image's history keeps this text, with the shell in front, so it counts against the budget.
+    // The image's history keeps this text, with the shell in front, so it counts against the
+    // budget.
     scope.budget.keep(text.len())?;
     let Some(miss) = job.reuse(stage, &text, key).await? else { return Ok(()) };
     config.cmd = Some(command);
@@ -94,7 +95,8 @@ pub(crate) async fn run(
         Err(err) => job.options.keep != KeepContainers::None && err.exit_code().is_some(),
     };
     if !keep && let Err(err) = remove_container(job.engine, &id.to_string()).await {
-        // The note about the container is left on disk, so that the next daemon removes the container.
+        // The note about the container is left on disk, so that the next daemon removes the
+        // container.
         std::mem::forget(note);
         return outcome.and(Err(err));
     }

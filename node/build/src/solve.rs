@@ -9,7 +9,8 @@ use crate::{copy, run};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use shoal_dockerfile::{Dockerfile, Instruction, Keyword};
 
-/// The cost of any instruction. It bounds the number of ONBUILD triggers, which each stage can run again.
+/// The cost of any instruction. It bounds the number of ONBUILD triggers, which each stage can run
+/// again.
 const INSTRUCTION_STEPS: usize = 1 << 11;
 
 /// Returns the target, or the first error. No step is running any more by then.

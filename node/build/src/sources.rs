@@ -1,4 +1,5 @@
-//! The files that a COPY, an ADD or a bind mount reads, and the digest of their content. Everything here blocks.
+//! The files that a COPY, an ADD or a bind mount reads, and the digest of their content. Everything
+//! here blocks.
 
 use crate::job::cancellable;
 use shoal_image::{Algorithm, Digest, Hasher};
@@ -24,7 +25,8 @@ pub(crate) struct CopySource {
     pub(crate) name: PathBuf,
     /// Whether to unpack the source if it is an archive.
     pub(crate) unpack: bool,
-    /// Whether the modification time is the same on every machine, as for a download, and so is part of the digest.
+    /// Whether the modification time is the same on every machine, as for a download, and so is
+    /// part of the digest.
     pub(crate) has_lasting_time: bool,
 }
 

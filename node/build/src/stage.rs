@@ -29,7 +29,8 @@ pub(crate) struct Stage {
     /// An image with the layers so far. Its settings mean nothing.
     pub(crate) files: Image,
     pub(crate) settings: Settings,
-    /// The values of ARG that no later ENV has replaced. They hide variables of the settings, and stay out of the image.
+    /// The values of ARG that no later ENV has replaced. They hide variables of the settings, and
+    /// stay out of the image.
     pub(crate) args: Variables,
     pub(crate) author: String,
     pub(crate) history: Vec<Value>,
@@ -43,7 +44,8 @@ pub(crate) type Steps = BTreeMap<String, ListedStep>;
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ListedStep(pub(crate) String, pub(crate) Option<usize>);
 
-/// The field of a configuration that lists these steps; `None` marks an image whose layers are not its steps'.
+/// The field of a configuration that lists these steps; `None` marks an image whose layers are not
+/// its steps'.
 pub(crate) fn steps_field(steps: Option<&Steps>) -> serde_json::Map<String, Value> {
     [(STEPS_FIELD.to_owned(), serde_json::to_value(steps).unwrap_or_default())]
         .into_iter()
@@ -72,7 +74,8 @@ impl Stage {
         }
     }
 
-    /// The start of a stage that is built on this one. There, the settings' variables win over inherited arguments.
+    /// The start of a stage that is built on this one. There, the settings' variables win over
+    /// inherited arguments.
     pub(crate) fn child(mut self) -> Self {
         let environment = self.settings.environment();
         self.args.retain(|name, _| !environment.contains_key(name));

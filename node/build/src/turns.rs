@@ -8,7 +8,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// A node with more cores runs one build for each.
 const BUILDS_AT_ONCE_MIN: usize = 4;
 
-/// The queue of the builds for stacks. One stack gets at most half of the turns, so that others pass it.
+/// The queue of the builds for stacks. One stack gets at most half of the turns, so that others
+/// pass it.
 pub(crate) struct Turns {
     all: Arc<Semaphore>,
     per_stack: usize,

@@ -1,4 +1,5 @@
-//! Temporary files of builds, and notes of their containers. The next daemon removes what a crash has left of both.
+//! Temporary files of builds, and notes of their containers. The next daemon removes what a crash
+//! has left of both.
 
 use crate::error::{Result, blocking};
 use shoal_engine::{EngineHandle, ErrorKind, RemoveOptions};
@@ -8,7 +9,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-/// The builder's directories. Only root can enter them: contexts hold set-user-ID programs and devices.
+/// The builder's directories. Only root can enter them: contexts hold set-user-ID programs and
+/// devices.
 pub(crate) struct Workspace {
     pub(crate) root: PathBuf,
     /// The directory for secrets, which is in memory on usual systems.

@@ -1,7 +1,9 @@
-//! This manager's audit log as the API sees it, and the sending of its records. See docs/reference/audit.md.
+//! This manager's audit log as the API sees it, and the sending of its records. See
+//! docs/reference/audit.md.
 //!
-//! Each manager sends its own records, and needs no quorum for that. How far a receiver has come is in a file beside the
-//! journals, which is written after the receiver has taken a batch. So a record may come twice, and is never skipped.
+//! Each manager sends its own records, and needs no quorum for that. How far a receiver has come is
+//! in a file beside the journals, which is written after the receiver has taken a batch. So a
+//! record may come twice, and is never skipped.
 
 use crate::lifecycle::Lifecycle;
 use shoal_api::{AuditOps, LocalState};
@@ -29,15 +31,18 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often the settings are looked at, which reads only memory. Records that come meanwhile share a batch.
+/// How often the settings are looked at, which reads only memory. Records that come meanwhile share
+/// a batch.
 const PERIOD: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 const SYSLOG_TIMEOUT: Duration = Duration::from_secs(15);
-/// A receiver that was removed still gets records for this long, so that it learns who has removed it.
+/// A receiver that was removed still gets records for this long, so that it learns who has removed
+/// it.
 const FAREWELL: Duration = Duration::from_secs(5);
 /// The cluster is told of a receiver that has failed for this long.
 const FAILURE_GRACE: Duration = Duration::from_secs(10);
-/// The facility `authpriv`, which servers keep from ordinary users, with the severities `info` and `warning`.
+/// The facility `authpriv`, which servers keep from ordinary users, with the severities `info` and
+/// `warning`.
 const SYSLOG_PRIORITIES: [usize; 2] = [10 * 8 + 6, 10 * 8 + 4];
 
 /// The audit log of this daemon.
@@ -121,7 +126,8 @@ impl Audit {
         tokio::join!(self.send_all(), self.report());
     }
 
-    /// Keeps a sender for each receiver. A manager that is demoted keeps those that it has, to send its last records.
+    /// Keeps a sender for each receiver. A manager that is demoted keeps those that it has, to send
+    /// its last records.
     async fn send_all(&self) {
         let mut senders = BTreeMap::new();
         loop {
@@ -267,7 +273,8 @@ impl Sender {
         }
     }
 
-    /// Sends the next page after `sent`, and returns the serial up to which the receiver then has all records.
+    /// Sends the next page after `sent`, and returns the serial up to which the receiver then has
+    /// all records.
     async fn send_batch(&self, sent: Timestamp) -> Result<Timestamp, DeliveryError> {
         let page = self.log.read(Query { after: Some(sent), ..Query::default() }).await?;
         let until = page.next.unwrap_or(page.newest).max(sent);

@@ -1,4 +1,5 @@
-//! Joins the build cache of this node to those of the other nodes, and to the clean-up after stacks.
+//! Joins the build cache of this node to those of the other nodes, and to the clean-up after
+//! stacks.
 
 use futures_util::future::BoxFuture;
 use shoal_agent::images::{Spread, StackCaches};

@@ -1,4 +1,5 @@
-//! Backs the cluster's own state up while this node leads, checks and rehearses those backups, and restores it from a repository.
+//! Backs the cluster's own state up while this node leads, checks and rehearses those backups, and
+//! restores it from a repository.
 
 use crate::lifecycle::Lifecycle;
 use shoal_agent::images::Spread;
@@ -28,7 +29,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How often the daemon looks whether a backup is due, or still wanted. That reads only its own memory.
+/// How often the daemon looks whether a backup is due, or still wanted. That reads only its own
+/// memory.
 const PERIOD: Duration = Duration::from_millis(500);
 /// How long a backup waits for images from other nodes. The next one finds those that have arrived.
 const GATHERING_MAX: Duration = Duration::from_secs(30 * 60);
@@ -179,7 +181,8 @@ impl ClusterBackups<'_> {
         }
     }
 
-    /// A backup stays wanted in the store until its end is recorded, so a new leader makes it again.
+    /// A backup stays wanted in the store until its end is recorded, so a new leader makes it
+    /// again.
     async fn back_up(&self) {
         loop {
             shoal_spawn::beat::pause(PERIOD).await;
@@ -227,7 +230,8 @@ impl ClusterBackups<'_> {
         let policy = cluster.backup_policy.as_ref().ok_or(BackupError::TurnedOff)?;
         let credentials = state.credentials_of(&policy.repository)?;
         let at = SystemTime::now().into();
-        // The state is worth more than any image, so it is backed up without those that can't be had.
+        // The state is worth more than any image, so it is backed up without those that can't be
+        // had.
         let mut images = BTreeMap::<_, BTreeSet<_>>::new();
         let mut lacking = Vec::new();
         let deadline = Instant::now() + GATHERING_MAX;
@@ -262,7 +266,8 @@ impl ClusterBackups<'_> {
         Ok(made.await?)
     }
 
-    /// Checks a backup. With `options`, loads its images, and makes this node the only manager of its cluster.
+    /// Checks a backup. With `options`, loads its images, and makes this node the only manager of
+    /// its cluster.
     pub(crate) async fn restore(
         &self,
         from: StateRepository,
@@ -305,7 +310,8 @@ fn is_due(state: &State) -> bool {
     let handled_until = cluster.backups.handled_until;
     let schedule = cluster.backup_policy.as_ref().and_then(|policy| policy.schedule.as_ref());
     let now = Timestamp::from(SystemTime::now());
-    // A backup brings the schedule back to a clock that was corrected. It would otherwise wait for the wrong date.
+    // A backup brings the schedule back to a clock that was corrected. It would otherwise wait for
+    // the wrong date.
     let is_set_back = handled_until.since(now) > CLOCK_SETBACK_MAX;
     schedule
         .and_then(|it| it.next_after(handled_until))

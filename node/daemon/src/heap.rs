@@ -1,11 +1,13 @@
-//! Keeps the daemon's memory close to what is in use. The `shoal` binary takes large blocks from the C library's heap, and
-//! small ones from mimalloc.
+//! Keeps the daemon's memory close to what is in use. The `shoal` binary takes large blocks from
+//! the C library's heap, and small ones from mimalloc.
 
 use std::time::Duration;
 
-/// How long freed memory may stay with the process. Until then it is used again without page faults.
+/// How long freed memory may stay with the process. Until then it is used again without page
+/// faults.
 const TRIM_PERIOD: Duration = Duration::from_secs(10);
-/// A block of this size gets a mapping of its own, which ends with it. Buffers for layers and volumes are smaller.
+/// A block of this size gets a mapping of its own, which ends with it. Buffers for layers and
+/// volumes are smaller.
 const MAPPED_BYTES_MIN: libc::c_int = 2 << 20;
 /// With this much free memory at its end, the heap shrinks at once.
 const FREE_BYTES_MAX: libc::c_int = 32 << 20;

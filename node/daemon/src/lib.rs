@@ -1,24 +1,24 @@
 //! `shoal daemon`: the node's lifecycle, and the wiring of engine, agent, manager and API.
 //!
-//! The entry points of this crate are synchronous or return a boxed future, so that their code is compiled here and not
-//! in the caller.
+//! The entry points of this crate are synchronous or return a boxed future, so that their code is
+//! compiled here and not in the caller.
 //!
 //! # Modules
 //!
 //! * [`main`] runs the process, and `process` starts and stops all its parts.
-//! * [`Lifecycle`] founds, joins, resumes and leaves a cluster, follows promotion and demotion, and renews the node's
-//!   certificate. `lifecycle/state.rs` holds the one state that the API and both ports read. `lifecycle/keys.rs` seals
-//!   the keys of a manager, and `lifecycle/recovery.rs` makes a manager the only one of its cluster
-//!   (docs/guides/recovery.md).
-//! * [`Machine`] is everything that the lifecycle needs from its machine. `linux` implements it with QUIC, the engine
-//!   and the overlay, and the simulation has an implementation of its own.
+//! * [`Lifecycle`] founds, joins, resumes and leaves a cluster, follows promotion and demotion, and
+//!   renews the node's certificate. `lifecycle/state.rs` holds the one state that the API and both
+//!   ports read. `lifecycle/keys.rs` seals the keys of a manager, and `lifecycle/recovery.rs` makes
+//!   a manager the only one of its cluster (docs/guides/recovery.md).
+//! * [`Machine`] is everything that the lifecycle needs from its machine. `linux` implements it
+//!   with QUIC, the engine and the overlay, and the simulation has an implementation of its own.
 //! * `linux/events.rs` passes the events of the manager to the node's history.
 //! * `linux/disk.rs` watches for a nearly full disk. It removes only what can be made again.
 //! * `audit` says whether this manager records requests, and sends its audit log to receivers.
 //! * `heap` returns freed buffers to the kernel.
 //! * `config` describes the flags and `daemon.json` in one table. See docs/reference/daemon.md.
-//! * `ops` implements the API's other interfaces with the lifecycle and the manager. `linux/bulk_port.rs` hands the
-//!   questions of managers to `shoal_queries`.
+//! * `ops` implements the API's other interfaces with the lifecycle and the manager.
+//!   `linux/bulk_port.rs` hands the questions of managers to `shoal_queries`.
 //!
 //! # What it never does
 //!
@@ -27,11 +27,11 @@
 //! # Invariants
 //!
 //! * The transitions of the lifecycle run one at a time, and finish even if their client hangs up.
-//! * Writing `node.json` commits a membership (`lifecycle/files.rs`). After a crash the node is therefore either wholly
-//!   inside its cluster or wholly outside.
+//! * Writing `node.json` commits a membership (`lifecycle/files.rs`). After a crash the node is
+//!   therefore either wholly inside its cluster or wholly outside.
 //! * Loading the configuration changes nothing on the machine.
-//! * A daemon that stops leaves its containers running, unless the machine is shutting down. It takes that to be so
-//!   only if systemd says it, or if it gets SIGPWR (docs/reference/systemd.md).
+//! * A daemon that stops leaves its containers running, unless the machine is shutting down. It
+//!   takes that to be so only if systemd says it, or if it gets SIGPWR (docs/reference/systemd.md).
 
 mod access_port;
 mod audit;

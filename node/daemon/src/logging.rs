@@ -24,7 +24,8 @@ pub(crate) struct InvalidLevels(tracing_subscriber::filter::ParseError);
 
 pub(crate) fn filter(log: &str) -> Result<Targets, InvalidLevels> {
     let filter = log.parse::<Targets>().map_err(InvalidLevels)?;
-    // Openraft logs every retry, many times a second. The manager reports lost members and fatal errors itself.
+    // Openraft logs every retry, many times a second. The manager reports lost members and fatal
+    // errors itself.
     if !log.contains("openraft") && !filter.would_enable("openraft", &Level::DEBUG) {
         return Ok(filter.with_target("openraft", tracing::level_filters::LevelFilter::OFF));
     }

@@ -1,4 +1,5 @@
-//! The traits through which the lifecycle reaches the network, containers, disks, clocks and random numbers.
+//! The traits through which the lifecycle reaches the network, containers, disks, clocks and random
+//! numbers.
 
 use crate::clock::NodeClock;
 use async_trait::async_trait;
@@ -21,7 +22,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The machine that a node runs on. The provided methods use the real disks, clocks and random numbers.
+/// The machine that a node runs on. The provided methods use the real disks, clocks and random
+/// numbers.
 #[async_trait]
 pub trait Machine: Send + Sync + 'static {
     /// Binds the node's ports, and serves them until [`Ports::close`].
@@ -43,8 +45,8 @@ pub trait Machine: Send + Sync + 'static {
         managers: KnownManagers,
     ) -> Arc<dyn Overlay>;
 
-    /// Removes the cluster's networks from the machine, whichever daemon made them and however far it got. It needs
-    /// nothing of the membership. Returns whether there were any.
+    /// Removes the cluster's networks from the machine, whichever daemon made them and however far
+    /// it got. It needs nothing of the membership. Returns whether there were any.
     async fn remove_overlay(&self) -> bool;
 
     /// Whether the disk is nearly full, and every change of that.
@@ -81,7 +83,8 @@ pub trait Machine: Send + Sync + 'static {
     /// The capacity that the node offers to tasks.
     async fn resources(&self) -> Resources;
 
-    /// What the machine does for a manager that runs on it. See [`shoal_manager::ManagerOptions::host`].
+    /// What the machine does for a manager that runs on it. See
+    /// [`shoal_manager::ManagerOptions::host`].
     fn manager_host(&self, _ports: &dyn Ports) -> Option<Host> {
         None
     }
@@ -130,7 +133,8 @@ pub trait Machine: Send + Sync + 'static {
     }
 }
 
-/// Returns the managers of the node's cluster, the last leader first. There are none while no agent runs.
+/// Returns the managers of the node's cluster, the last leader first. There are none while no agent
+/// runs.
 pub type KnownManagers = Arc<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>;
 
 /// The identity and addresses of the node whose overlay starts.
@@ -148,17 +152,19 @@ pub struct MeshPlace {
 pub struct PortOptions {
     /// The control port.
     pub listen: SocketAddr,
-    /// The bulk port. `None` takes the port after the control port, as long as no other program needs it.
+    /// The bulk port. `None` takes the port after the control port, as long as no other program
+    /// needs it.
     pub bulk_port: Option<u16>,
     pub key: NodeKey,
     /// Empty until a joining node has its certificate.
     pub identity: IdentityHandle,
-    /// Serves the control port. Its [`RpcHandler::rights_changed`] also signals changes of `trusted_managers`.
+    /// Serves the control port. Its [`RpcHandler::rights_changed`] also signals changes of
+    /// `trusted_managers`.
     pub control: Arc<dyn RpcHandler>,
     /// The managers to call. Until the node has had a session, they are those of its join.
     pub managers: KnownManagers,
-    /// Only these may call the bulk port, except for pieces of images. Those of the join are not among them by
-    /// themselves, because one may have been demoted since.
+    /// Only these may call the bulk port, except for pieces of images. Those of the join are not
+    /// among them by themselves, because one may have been demoted since.
     pub trusted_managers: KnownManagers,
 }
 
@@ -208,7 +214,8 @@ pub trait Ports: Send + Sync + 'static {
     /// Where Raft runs, which is also where the control port is served.
     fn placement(&self) -> Placement;
 
-    /// Ends all connections. The addresses are free once the ports and their connectors are dropped.
+    /// Ends all connections. The addresses are free once the ports and their connectors are
+    /// dropped.
     async fn close(&self);
 }
 

@@ -1,4 +1,5 @@
-//! The daemon as the API sees it: each request goes to the lifecycle, the local manager or another node.
+//! The daemon as the API sees it: each request goes to the lifecycle, the local manager or another
+//! node.
 
 use crate::cluster_backup::ClusterBackups;
 use crate::lifecycle::{Lifecycle, join_token};
@@ -47,7 +48,8 @@ impl Daemon {
         ClusterBackups { lifecycle: &self.lifecycle, engine: &self.engine, spread: &self.spread }
     }
 
-    /// Outside of a cluster no service needs anything, whatever an earlier membership has left on the disk.
+    /// Outside of a cluster no service needs anything, whatever an earlier membership has left on
+    /// the disk.
     fn this_node_now(&self) -> ThisNode {
         let mut this_node = self.this_node.clone();
         if self.local().state == LocalState::Inactive {

@@ -8,7 +8,8 @@ use shoal_model::node::DiskShortage;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// The machine as the daemon's configuration file describes it. If that is refused, the defaults are used.
+/// The machine as the daemon's configuration file describes it. If that is refused, the defaults
+/// are used.
 #[derive(Debug)]
 pub struct Preflight {
     /// Why the configuration file is refused. `None` also if this user may not read it.
@@ -44,7 +45,8 @@ pub fn preflight(data_root: Option<&Path>) -> Preflight {
     let bulk = options.bulk_port.unwrap_or(options.listen.port().saturating_add(1));
     let mesh = options.wireguard_port.unwrap_or_else(|| default_mesh_port(DEFAULT_DATA_PATH_PORT));
     let nearest = data_root.ancestors().find(|dir| dir.exists()).unwrap_or(&data_root);
-    // If the data root is closed to this user, assume that it is in use, so that its ports cause no false alarm.
+    // If the data root is closed to this user, assume that it is in use, so that its ports cause no
+    // false alarm.
     let may_have = |name: &str| data_root.join(name).try_exists().unwrap_or(true);
     Preflight {
         config_error,

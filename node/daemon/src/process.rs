@@ -1,7 +1,7 @@
 //! The daemon as a process: it starts engine, lifecycle and API, and stops them on a signal.
 //!
-//! Runtimes: one for everything ordinary; one thread with real-time priority for Raft and the control port; one small
-//! runtime for the bulk port, so that a transfer never delays a heartbeat.
+//! Runtimes: one for everything ordinary; one thread with real-time priority for Raft and the
+//! control port; one small runtime for the bulk port, so that a transfer never delays a heartbeat.
 
 use crate::config::{Config, ConfigError, Invocation};
 use crate::lifecycle::{Lifecycle, NodeRecord, agent_folder};
@@ -38,7 +38,8 @@ use std::time::SystemTime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Threads of the ordinary runtime, whatever the number of cores: the daemon waits more than it computes.
+/// Threads of the ordinary runtime, whatever the number of cores: the daemon waits more than it
+/// computes.
 const WORKER_THREADS: usize = 2;
 
 /// Why the daemon did not start, or did not reload its configuration.
@@ -139,7 +140,8 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
         drop(shoal_spawn::spawn_on(runtime.handle(), crate::heap::keep_trimmed()));
         runtime.block_on(run(invocation, &config, &levels, inherited, page))
     };
-    // Drop this first: a process that waits for the pid file to disappear must find the data root free.
+    // Drop this first: a process that waits for the pid file to disappear must find the data root
+    // free.
     drop(runtime);
     ended
 }
@@ -162,7 +164,8 @@ pub fn netd_main(run_root: &Path, log: &str) -> ExitCode {
 
 /// Runs `shoal proxy`. It must be called before any thread is started or any file is opened.
 pub fn proxy_main(listeners: [RawFd; 2]) -> ExitCode {
-    // SAFETY: this process has done nothing yet but parse its arguments, so the inherited descriptors have no owner.
+    // SAFETY: this process has done nothing yet but parse its arguments, so the inherited
+    // descriptors have no owner.
     logged("proxy", || unsafe { shoal_ingress::proxy_main(listeners) })
 }
 
@@ -229,8 +232,9 @@ async fn only_stop_containers(options: &DaemonOptions) -> Result<(), DaemonError
     stopped.map_err(DaemonError::StopContainers)
 }
 
-/// Ends the proxy for good. The floating addresses go with it, because the machine may stay on. Without a daemon it
-/// could not give them up later, and would take visitors away from their next holder.
+/// Ends the proxy for good. The floating addresses go with it, because the machine may stay on.
+/// Without a daemon it could not give them up later, and would take visitors away from their next
+/// holder.
 async fn stop_serving(floating: &FloatingHandle, proxy: &shoal_ingress::ProxyHandle) {
     release_floating(floating).await;
     proxy.stop().await;
@@ -311,7 +315,8 @@ async fn run(
     let options = &first.options;
     let stop = CancellationToken::new();
     let mut signals = Signals::new().map_err(|err| DaemonError::Signals { err })?;
-    // The sockets are opened before the engine starts, because it restarts containers that have one mounted.
+    // The sockets are opened before the engine starts, because it restarts containers that have one
+    // mounted.
     let (listeners, mut sockets) =
         service::listen(options, inherited).map_err(DaemonError::Listen)?;
     sockets.iter_mut().for_each(SocketFile::keep);
@@ -329,7 +334,8 @@ async fn run(
         tracing::info!(addr = %server.addr(), "serving metrics");
         measuring = Some(shoal_spawn::spawn(server.serve(stop.clone())));
     }
-    // The API answers while the node finds its way back into its cluster. Requests about the cluster wait for that.
+    // The API answers while the node finds its way back into its cluster. Requests about the
+    // cluster wait for that.
     let resuming = shoal_spawn::spawn(lifecycle.resume());
     tracing::info!(hosts = ?options.hosts, data_root = %options.engine.data_root.display(), "serving the API");
     let serving = shoal_spawn::spawn(server.with_tunnels(tunnel_clients).serve(stop.clone()));
@@ -396,7 +402,8 @@ fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>, page: ServePage) -
     .with_port(PortOptions { ops, page, report })
 }
 
-/// Watches the disk, records the usage and the requests, keeps the logs of removed tasks, and sends the audit log, until the result is dropped.
+/// Watches the disk, records the usage and the requests, keeps the logs of removed tasks, and sends
+/// the audit log, until the result is dropped.
 fn watch_resources(
     daemon: &Daemon,
     server: &ApiServer,
@@ -420,7 +427,8 @@ fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {
     shoal_spawn::spawn(async move { daemon.backups().run().await })
 }
 
-/// Warns of containers that have a dead socket mounted, because its daemon had no keeper or both were killed.
+/// Warns of containers that have a dead socket mounted, because its daemon had no keeper or both
+/// were killed.
 async fn warn_of_lost_sockets(engine: &EngineHandle, sockets: &[SocketFile]) {
     let running = engine.list_shared(ListFilter::default()).await.unwrap_or_default();
     for container in running.iter().filter(|container| container.state.pid != 0) {
@@ -459,7 +467,8 @@ async fn ending(signals: &Signals, options: &DaemonOptions) -> Ending {
     }
 }
 
-/// Has the visitors sent to other nodes, if this node's proxy ends too. Everything here still works meanwhile.
+/// Has the visitors sent to other nodes, if this node's proxy ends too. Everything here still works
+/// meanwhile.
 async fn leave_entrance(daemon: &Daemon, ending: Ending) {
     let state = daemon.engine.overlay().map(|overlay| overlay.state());
     let is_followed =
@@ -470,7 +479,8 @@ async fn leave_entrance(daemon: &Daemon, ending: Ending) {
     }
 }
 
-/// Stops all containers, if they end too. The API still serves, so attached clients get the last output and exit code.
+/// Stops all containers, if they end too. The API still serves, so attached clients get the last
+/// output and exit code.
 async fn stop_containers(daemon: &Daemon, options: &DaemonOptions, ending: Ending) {
     let mut stopped = Ok(());
     let stop = Box::pin(async {

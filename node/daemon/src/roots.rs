@@ -8,10 +8,12 @@ use std::path::{Path, PathBuf};
 
 const BESIDE_DOCKER: &str = "shoal";
 const DOCKER_DEFAULTS: [&str; 3] = ["/var/lib/docker", "/var/run/docker", "/run/docker"];
-/// Paths that identify a data or exec root of Docker. Shoal made the last one when it found one of the others there.
+/// Paths that identify a data or exec root of Docker. Shoal made the last one when it found one of
+/// the others there.
 const DOCKER_MARKS: [&str; 6] =
     ["overlay2", "image", "buildkit", "network/files", "libnetwork", "shoal/engine-id"];
-/// Paths that only a data root of Shoal has. Any one is enough, because a damaged disk may have lost the others.
+/// Paths that only a data root of Shoal has. Any one is enough, because a damaged disk may have
+/// lost the others.
 const OWN_MARKS: [&str; 3] = ["format", "images/lock", "certs/node.crt"];
 
 /// Why this version can't use a data root.
@@ -27,8 +29,9 @@ pub(crate) enum FormatError {
     OtherVersion { root: std::path::PathBuf, writer: &'static str },
 }
 
-/// Purging Docker's package may delete its directory. `dockerd` therefore uses that only if it is a file system of its
-/// own: a disk for containers, or the volume of a CI image, whose root can't hold layers.
+/// Purging Docker's package may delete its directory. `dockerd` therefore uses that only if it is a
+/// file system of its own: a disk for containers, or the volume of a CI image, whose root can't
+/// hold layers.
 pub(crate) fn default_data_root(is_dockerd: bool) -> &'static Path {
     use std::os::unix::fs::MetadataExt as _;
     let ours = Path::new("/var/lib/shoal");
@@ -39,8 +42,8 @@ pub(crate) fn default_data_root(is_dockerd: bool) -> &'static Path {
     if is_dockerd && is_chosen { dockers } else { ours }
 }
 
-/// The directory to use for the configured root. Both engines have `containers` and `volumes`, and each would consider
-/// the other's damaged.
+/// The directory to use for the configured root. Both engines have `containers` and `volumes`, and
+/// each would consider the other's damaged.
 pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
     let root = if root.is_absolute() { root.to_owned() } else { std::path::absolute(root)? };
     let has = |name: &str| root.join(name).exists();
@@ -50,7 +53,8 @@ pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
     Ok(if is_dockers { root.join(BESIDE_DOCKER) } else { root })
 }
 
-/// Refuses a data root from before [`BASELINE`], and marks a new one. This runs before anything else writes there.
+/// Refuses a data root from before [`BASELINE`], and marks a new one. This runs before anything
+/// else writes there.
 pub(crate) fn check_format(data_root: &Path) -> Result<(), FormatError> {
     let path = data_root.join("format");
     let failed = |action, err| FormatError::Mark { action, path: path.clone(), err };

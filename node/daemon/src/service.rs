@@ -62,7 +62,8 @@ pub(crate) fn inherited_sockets() -> Vec<OwnedFd> {
     let number = |name| std::env::var(name).ok()?.parse::<u32>().ok();
     let count = number("LISTEN_FDS").filter(|_| number("LISTEN_PID") == Some(std::process::id()));
     let adopt = |fd| {
-        // SAFETY: fcntl touches no memory. If it succeeds the descriptor is open, and nothing here owns it yet.
+        // SAFETY: fcntl touches no memory. If it succeeds the descriptor is open, and nothing here
+        // owns it yet.
         unsafe {
             (libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) == 0)
                 .then(|| OwnedFd::from_raw_fd(fd))
@@ -80,7 +81,8 @@ pub(crate) enum ListenError {
     NotActivated,
 }
 
-/// Opens every socket of the API. Those of socket activation have no file here: the service manager keeps them.
+/// Opens every socket of the API. Those of socket activation have no file here: the service manager
+/// keeps them.
 pub(crate) fn listen(
     options: &DaemonOptions,
     mut inherited: Vec<OwnedFd>,
@@ -116,7 +118,8 @@ pub(crate) fn listen(
                 all.push(Ok(listener));
                 files.push(file);
             }
-            // The run root may be too long for the path of a socket, and nothing but monitoring depends on this one.
+            // The run root may be too long for the path of a socket, and nothing but monitoring
+            // depends on this one.
             Err(err @ BindError::Socket { .. }) => {
                 tracing::error!(err = chain(&err), "failed to open the read-only socket");
             }
@@ -162,8 +165,8 @@ pub(crate) fn notify_reloading() {
     notify(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.unwrap_or_default().as_micros()));
 }
 
-/// Keeps the service manager from killing this process while containers use their grace periods. systemd ends any
-/// shutdown by force after the same half hour.
+/// Keeps the service manager from killing this process while containers use their grace periods.
+/// systemd ends any shutdown by force after the same half hour.
 pub(crate) fn notify_stopping_containers() {
     notify("EXTEND_TIMEOUT_USEC=1800000000");
 }

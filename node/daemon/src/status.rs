@@ -54,7 +54,8 @@ impl Reporter {
         Self { lifecycle, engine, disk, memory, hostname: hostname.into(), known }
     }
 
-    /// Measures the memory, tells the managers of a change, and notes when conditions begin. Runs until it is dropped.
+    /// Measures the memory, tells the managers of a change, and notes when conditions begin. Runs
+    /// until it is dropped.
     pub(crate) async fn run(self) {
         loop {
             let is_short = self.memory.look();
@@ -208,7 +209,8 @@ fn of_cluster(manager: &ManagerHandle, node_id: NodeId, access: &Access) -> Stat
     let leader = manager.leader();
     let stored = state.conditions().filter(|condition| access.sees(condition.stack.as_deref()));
     let stored = stored.map(|condition| &**condition);
-    // Everybody must learn of a lost quorum, because the rest of the answer may then be out of date.
+    // Everybody must learn of a lost quorum, because the rest of the answer may then be out of
+    // date.
     let lost_quorum = manager.lost_quorum();
     let conditions = stored.chain(&lost_quorum).map(|it| worded_for(&state, access, it)).collect();
     // Without a leader nothing can be changed, so nothing can be cured.

@@ -17,8 +17,8 @@ const CONTAINERS_DIR: &str = "/sys/fs/cgroup/system.slice/shoal-containers.servi
 /// How long systemd may take to report its state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether systemd is taking the machine down. In any doubt it is not, because a wrong "yes" stops every container.
-/// After a wrong "no", `shoal-containers.service` still stops them.
+/// Whether systemd is taking the machine down. In any doubt it is not, because a wrong "yes" stops
+/// every container. After a wrong "no", `shoal-containers.service` still stops them.
 pub(crate) async fn is_shutting_down() -> bool {
     // This is the test of sd_booted(3).
     if !Path::new("/run/systemd/system").is_dir() {
@@ -41,8 +41,8 @@ pub(crate) fn has_containers_cgroup() -> bool {
     Path::new(CONTAINERS_DIR).join("cgroup.controllers").exists()
 }
 
-/// Moves the unit's own process into a group below [`CONTAINERS_CGROUP`]. The kernel lets a group pass controllers on to
-/// its children only if it has no process itself.
+/// Moves the unit's own process into a group below [`CONTAINERS_CGROUP`]. The kernel lets a group
+/// pass controllers on to its children only if it has no process itself.
 pub(crate) fn vacate_containers_cgroup() -> io::Result<()> {
     let unit = Path::new(CONTAINERS_DIR);
     let leaf = Path::new(CONTAINERS_DIR).join("unit");
@@ -51,7 +51,8 @@ pub(crate) fn vacate_containers_cgroup() -> io::Result<()> {
     pids.lines().try_for_each(|pid| fs::write(leaf.join("cgroup.procs"), pid))
 }
 
-/// Whether standard error goes to the journal. Child processes inherit the variable, so it names the stream.
+/// Whether standard error goes to the journal. Child processes inherit the variable, so it names
+/// the stream.
 pub(crate) fn logs_to_journal() -> bool {
     let (Ok(named), Ok(stream)) =
         (std::env::var("JOURNAL_STREAM"), fs::metadata("/proc/self/fd/2"))

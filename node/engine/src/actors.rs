@@ -78,8 +78,9 @@ fn start_arbiter() -> std::io::Result<ArbiterHandle> {
 
 /// Ends the process when its owner is dropped by a panic.
 ///
-/// A panic in a handler takes the arbiter and every actor on it, and nothing would start them again: the daemon would
-/// live on, deaf. So it ends at once, is started again, and finds its containers by their shims.
+/// A panic in a handler takes the arbiter and every actor on it, and nothing would start them
+/// again: the daemon would live on, deaf. So it ends at once, is started again, and finds its
+/// containers by their shims.
 #[derive(Debug, Default)]
 pub(crate) struct AbortOnPanic(());
 

@@ -25,8 +25,8 @@ fn random_bytes() -> [u8; 32] {
     bytes
 }
 
-/// Reads a time as Docker's API takes it: RFC 3339, seconds since the epoch with an optional fraction, or the time that
-/// has passed since then, as in `1h30m`.
+/// Reads a time as Docker's API takes it: RFC 3339, seconds since the epoch with an optional
+/// fraction, or the time that has passed since then, as in `1h30m`.
 pub fn parse_time(text: &str) -> Option<Timestamp> {
     Timestamp::parse(text, now())
 }

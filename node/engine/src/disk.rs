@@ -1,7 +1,7 @@
 //! Records on disk: a format version and a value, written to a temporary name and renamed.
 //!
-//! Every file has a checksum. The record of a container, a volume, a network or a log queue also has a spare, because
-//! nothing else knows what it says.
+//! Every file has a checksum. The record of a container, a volume, a network or a log queue also
+//! has a spare, because nothing else knows what it says.
 
 use crate::error::{EngineError, Result};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

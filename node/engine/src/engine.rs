@@ -51,7 +51,8 @@ impl Engine {
         let volumes = volume_dir.load()?;
         let networks = Networks::open(&options)?;
         let facts = host::facts()?;
-        // Containers that already run need the profile for their execs. A start waits for it, and reports a failure.
+        // Containers that already run need the profile for their execs. A start waits for it, and
+        // reports a failure.
         drop(shoal_spawn::spawn_blocking(|| {
             if let Err(err) = crate::config::apparmor::load_default() {
                 tracing::error!(%err, "failed to load the default AppArmor profile");
@@ -113,7 +114,8 @@ impl Engine {
 
     async fn recover(&self) -> Result<()> {
         let mut found = recover::recover(&self.env).await?;
-        // A container is younger than those it depends on, so they are waiting to start when it looks at them.
+        // A container is younger than those it depends on, so they are waiting to start when it
+        // looks at them.
         found.sort_by_key(|one| one.parts.record.created);
         crate::logging::queue::Queue::resume_orphans(&self.env.options.data_root);
         let running: Vec<_> = found

@@ -16,7 +16,8 @@ pub enum ErrorKind {
     InvalidArgument,
     /// The object is already in the wanted state.
     NotModified,
-    /// Can't be done now: the engine stops, the disk is full, a registry can't be reached. Trying later may help.
+    /// Can't be done now: the engine stops, the disk is full, a registry can't be reached. Trying
+    /// later may help.
     Unavailable,
     Forbidden,
     /// A valid request for something that this engine does not do.
@@ -119,7 +120,8 @@ pub enum EngineError {
         /// The whole chain.
         message: String,
     },
-    /// A setting of a container or volume can't be honoured. Programs compare the whole text with Docker's.
+    /// A setting of a container or volume can't be honoured. Programs compare the whole text with
+    /// Docker's.
     #[error("{message}")]
     Setting { kind: ErrorKind, message: String },
     /// The network could not be set up.

@@ -23,7 +23,8 @@ pub enum ContainerStatus {
     /// Is being removed.
     Removing,
     Exited,
-    /// The container's record could not be recovered or its removal failed; only a removal is possible.
+    /// The container's record could not be recovered or its removal failed; only a removal is
+    /// possible.
     Dead,
 }
 
@@ -112,14 +113,16 @@ pub struct ContainerState {
     pub pid: u32,
     /// Exit code of the last run; 128 + n for signal n.
     pub exit_code: i32,
-    /// Why the container could not be started or can't be controlled. It is empty if nothing is wrong.
+    /// Why the container could not be started or can't be controlled. It is empty if nothing is
+    /// wrong.
     pub error: String,
-    /// Whether the container's shim or record is not understood. Then it can only be killed and removed.
+    /// Whether the container's shim or record is not understood. Then it can only be killed and
+    /// removed.
     pub uncontrollable: bool,
     /// The kernel killed it for memory in its last run.
     pub oom_killed: bool,
-    /// Whether the last run did not end by itself or on request: its lease ran out, the daemon ended it, or its shim or
-    /// machine is gone.
+    /// Whether the last run did not end by itself or on request: its lease ran out, the daemon
+    /// ended it, or its shim or machine is gone.
     pub interrupted: bool,
     /// Whether the last run was interrupted because its fencing deadline was not renewed.
     pub fenced: bool,
@@ -221,7 +224,8 @@ pub struct Endpoint {
     pub interface: String,
     /// The host's end of the pair, on a bridge.
     pub host_link: String,
-    /// Whether the endpoint can carry the default route without a gateway, as in ipvlan's layer 3 modes.
+    /// Whether the endpoint can carry the default route without a gateway, as in ipvlan's layer 3
+    /// modes.
     pub routes_on_link: bool,
     /// What the container asked for in this network.
     pub request: NetworkRequest,

@@ -1,28 +1,32 @@
 //! The engine of one node: containers, images, volumes, networks and events.
 //!
-//! Each long-lived object is an actor. The actors are built on actix, which no other crate uses, and run on threads of
-//! their own. Other crates see only the [`EngineHandle`].
+//! Each long-lived object is an actor. The actors are built on actix, which no other crate uses,
+//! and run on threads of their own. Other crates see only the [`EngineHandle`].
 //!
 //! # Modules
 //!
-//! * `handle` has the methods that callers use, and `requests` and `info` their arguments and answers.
+//! * `handle` has the methods that callers use, and `requests` and `info` their arguments and
+//!   answers.
 //! * `container` has the actor of a container. Its whole life is one enum, in `container/state.rs`.
-//! * `config` is what a user asks for, and `oci` turns that into the description that the runtime runs.
-//! * `images`, `volume` and `network` manage the other objects. `logging` forwards logs to collectors.
+//! * `config` is what a user asks for, and `oci` turns that into the description that the runtime
+//!   runs.
+//! * `images`, `volume` and `network` manage the other objects. `logging` forwards logs to
+//!   collectors.
 //!
 //! # What it never does
 //!
-//! The engine knows nothing of clusters. It never forks, unshares or enters a namespace on a thread that lives on:
-//! containers belong to their shims, and outlive the engine. No mailbox is unbounded, and no actor waits for a volume
-//! plugin.
+//! The engine knows nothing of clusters. It never forks, unshares or enters a namespace on a thread
+//! that lives on: containers belong to their shims, and outlive the engine. No mailbox is
+//! unbounded, and no actor waits for a volume plugin.
 //!
 //! # Invariants
 //!
-//! * A panic in an actor aborts the daemon, because the daemon would otherwise stay up without answering. Containers
-//!   keep running.
-//! * A start that fails leaves nothing behind. What a crash leaves in the middle of a start is cleaned up when the
-//!   engine starts again.
-//! * A container's `Owner` says whether it belongs to a task. Labels never do, because any user can set them.
+//! * A panic in an actor aborts the daemon, because the daemon would otherwise stay up without
+//!   answering. Containers keep running.
+//! * A start that fails leaves nothing behind. What a crash leaves in the middle of a start is
+//!   cleaned up when the engine starts again.
+//! * A container's `Owner` says whether it belongs to a task. Labels never do, because any user can
+//!   set them.
 //! * `volume/gates.rs` is the only place that keeps a container from starting on a volume.
 
 mod actors;
@@ -91,7 +95,8 @@ pub use volume::gates::{Gate, VolumeRun};
 pub use volume::marks::Stamp;
 pub use volume::staging::{LocalVolume, StagedVolume, VolumeStage};
 
-/// The running program, even after an upgrade has replaced its file. A daemon starts helpers of its own version only.
+/// The running program, even after an upgrade has replaced its file. A daemon starts helpers of its
+/// own version only.
 pub const OWN_PROGRAM: &str = "/proc/self/exe";
 
 /// Probes that a container's health log keeps.

@@ -33,9 +33,11 @@ pub struct EngineOptions {
     pub network: NetworkOptions,
     /// Where the host's resolver settings are.
     pub resolv_conf: PathBuf,
-    /// The node is part of a cluster, so networks across hosts will come: starts that need them wait.
+    /// The node is part of a cluster, so networks across hosts will come: starts that need them
+    /// wait.
     pub overlay_expected: bool,
-    /// The engine runs only to stop containers: it starts none, whatever their restart policies say.
+    /// The engine runs only to stop containers: it starts none, whatever their restart policies
+    /// say.
     pub closing: bool,
     pub containers: ContainerDefaults,
 }

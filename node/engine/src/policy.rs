@@ -1,4 +1,5 @@
-//! The daemon's defaults, checked and applied to containers; and the checks of a new container's host settings.
+//! The daemon's defaults, checked and applied to containers; and the checks of a new container's
+//! host settings.
 
 use crate::config::apparmor;
 use crate::config::defaults::ContainerDefaults;
@@ -65,7 +66,8 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Checks a new container, and fills in the defaults that it keeps for life. Returns the warnings.
+    /// Checks a new container, and fills in the defaults that it keeps for life. Returns the
+    /// warnings.
     pub(crate) fn admit(&self, config: &mut ContainerConfig) -> Result<Vec<String>> {
         let mut warnings = oci::check(config)?;
         let host = &mut config.host;
@@ -116,7 +118,8 @@ impl Policy {
         host.init.unwrap_or(self.defaults.init && host.pid_mode == NamespaceMode::Private)
     }
 
-    /// The path of a container's control groups. Its parents get the daemon's real time, if it needs some.
+    /// The path of a container's control groups. Its parents get the daemon's real time, if it
+    /// needs some.
     pub(crate) fn prepare_cgroup(
         &self,
         default_parent: &str,

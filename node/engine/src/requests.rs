@@ -52,8 +52,8 @@ pub struct ListFilter {
     pub all: bool,
     /// Maximum number of results, newest first; zero means no limit. Implies `all`.
     pub limit: usize,
-    /// Docker's filters: `id name label status exited ancestor before since volume network publish expose health
-    /// is-task`.
+    /// Docker's filters: `id name label status exited ancestor before since volume network publish
+    /// expose health is-task`.
     pub filters: BTreeMap<String, Vec<String>>,
 }
 
@@ -92,7 +92,8 @@ pub struct RemovedLog<'a> {
     pub id: shoal_model::ContainerId,
     pub created: Timestamp,
     pub config: &'a crate::config::ContainerConfig,
-    /// The newest file. It does not exist if the container never ran, has no log, or logs to a collector.
+    /// The newest file. It does not exist if the container never ran, has no log, or logs to a
+    /// collector.
     pub path: &'a std::path::Path,
 }
 
@@ -190,7 +191,8 @@ pub struct PathStat {
 pub struct ArchivePutOptions {
     /// Refuse to replace a directory by a file and the reverse.
     pub no_overwrite_dir_non_dir: bool,
-    /// The container's user, if it has one, owns the files. Otherwise they keep the archive's owners.
+    /// The container's user, if it has one, owns the files. Otherwise they keep the archive's
+    /// owners.
     pub copy_uid_gid: bool,
 }
 

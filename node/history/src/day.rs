@@ -1,8 +1,9 @@
 //! A day of samples on disk, and the moments at which they are taken. All but [`next_tick`] blocks.
 //!
-//! A file is named by the time of its first sample, and holds at most an hour. It is a row of frames, each with its length
-//! in four bytes before it. Nothing is synced, and no file is appended to after a restart or a failed write. So damage
-//! can only be at the end of a file, and a reader stops there.
+//! A file is named by the time of its first sample, and holds at most an hour. It is a row of
+//! frames, each with its length in four bytes before it. Nothing is synced, and no file is appended
+//! to after a restart or a failed write. So damage can only be at the end of a file, and a reader
+//! stops there.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,7 +20,8 @@ use std::time::{Duration, SystemTime};
 pub const KEEP_S: u32 = 24 * 3_600;
 const FILE_SPAN_S: u64 = 3_600;
 pub(crate) const FILE_BYTES_MAX: u64 = 2 << 20;
-/// A file takes at least one block, so a daemon that restarts all day can't make more than a bounded number.
+/// A file takes at least one block, so a daemon that restarts all day can't make more than a
+/// bounded number.
 pub(crate) const BLOCK_BYTES: u64 = 4_096;
 
 /// Appends samples about subjects of the type `S`, and removes old ones.
@@ -36,7 +38,8 @@ struct OpenFile<S> {
     places: BTreeMap<Arc<S>, usize>,
 }
 
-/// The values of one frame. A subject is described once in a file, and later frames refer to it by its place in that order.
+/// The values of one frame. A subject is described once in a file, and later frames refer to it by
+/// its place in that order.
 pub(crate) struct Rows<S, V> {
     pub(crate) new_subjects: Vec<Arc<S>>,
     pub(crate) values: Vec<(usize, V)>,
@@ -48,7 +51,8 @@ impl<S: Ord> Writer<S> {
         Self { dir, bytes_max, open: None }
     }
 
-    /// Writes the frame that `frame` makes of the values. After an error it is lost, and the next one begins a new file.
+    /// Writes the frame that `frame` makes of the values. After an error it is lost, and the next
+    /// one begins a new file.
     pub(crate) fn append<V: Copy, F: Serialize>(
         &mut self,
         at_s: u64,
@@ -112,7 +116,8 @@ impl<S: Ord> OpenFile<S> {
 }
 
 impl<S, V> Rows<S, V> {
-    /// The values with their subjects. `known` has those of the file's earlier frames, and gets the new ones.
+    /// The values with their subjects. `known` has those of the file's earlier frames, and gets the
+    /// new ones.
     pub(crate) fn resolve(self, known: &mut Vec<Arc<S>>) -> Vec<(Arc<S>, V)> {
         known.extend(self.new_subjects);
         let named = |(place, value): (usize, V)| Some((Arc::clone(known.get(place)?), value));
@@ -129,8 +134,8 @@ pub(crate) fn files(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(files)
 }
 
-/// Visits the frames of the files that may have samples between the two times, each with the subjects for
-/// [`Rows::resolve`]. What can't be read is left out.
+/// Visits the frames of the files that may have samples between the two times, each with the
+/// subjects for [`Rows::resolve`]. What can't be read is left out.
 pub(crate) fn read<S, F: DeserializeOwned>(
     dir: &Path,
     (from_s, to_s): (u64, u64),
@@ -157,11 +162,12 @@ pub(crate) fn read<S, F: DeserializeOwned>(
     }
 }
 
-/// Waits for the next multiple of the period on the clock, and returns it. All nodes then have their samples for a step at
-/// the same moment, so that a sum over them does not dip at its end.
+/// Waits for the next multiple of the period on the clock, and returns it. All nodes then have
+/// their samples for a step at the same moment, so that a sum over them does not dip at its end.
 pub(crate) async fn next_tick(period_s: u64) -> u64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    // A round that follows too soon after a late one, or after a clock that was set back, would measure noise.
+    // A round that follows too soon after a late one, or after a clock that was set back, would
+    // measure noise.
     let at_s = ((now + Duration::from_secs(period_s) / 2).as_secs() / period_s + 1) * period_s;
     tokio::time::sleep(Duration::from_secs(at_s).saturating_sub(now)).await;
     at_s

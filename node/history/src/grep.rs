@@ -8,7 +8,8 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 const PATTERN_BYTES_MAX: usize = 1_024;
-/// The size of the compiled pattern. A search takes time in proportion to it and to the text, whatever both are.
+/// The size of the compiled pattern. A search takes time in proportion to it and to the text,
+/// whatever both are.
 const PROGRAM_BYTES_MAX: usize = 1 << 20;
 const BATCH_LINES_MAX: usize = 256;
 
@@ -38,7 +39,8 @@ impl Grep {
         regex.map(|regex| Self(Arc::new(regex))).map_err(|err| invalid(&err.to_string()))
     }
 
-    /// The lines that match, and all errors. The search runs on a blocking thread, so that it delays no heartbeat.
+    /// The lines that match, and all errors. The search runs on a blocking thread, so that it
+    /// delays no heartbeat.
     pub fn filter(&self, lines: Lines) -> Lines {
         let grep = self.clone();
         let search = move |mut batch: Vec<Result<LogLine, RpcError>>| {

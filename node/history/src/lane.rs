@@ -1,9 +1,11 @@
-//! A directory of numbered files with one record on each line, of which the oldest is dropped. All calls block.
+//! A directory of numbered files with one record on each line, of which the oldest is dropped. All
+//! calls block.
 //!
-//! A record is a JSON object whose first field is `serial`. Nothing is synced unless the writer asks for it, so that no
-//! container's disk waits. A line that is torn or damaged is skipped.
+//! A record is a JSON object whose first field is `serial`. Nothing is synced unless the writer
+//! asks for it, so that no container's disk waits. A line that is torn or damaged is skipped.
 //!
-//! On disk, each record has the checksum of its line as a last field. 0.1.0 ignores that field, and its own lines have none.
+//! On disk, each record has the checksum of its line as a last field. 0.1.0 ignores that field, and
+//! its own lines have none.
 
 use shoal_atomic_file::state;
 use shoal_model::Timestamp;
@@ -114,10 +116,11 @@ pub(crate) fn first_serial(segment: &Path) -> Option<Timestamp> {
     serial_of(&checked(&line)?)
 }
 
-/// What `choose` makes of the lines of a file. It gets each with its serial and without its checksum, and gets no damaged line.
-/// A file that was dropped meanwhile has no lines.
+/// What `choose` makes of the lines of a file. It gets each with its serial and without its
+/// checksum, and gets no damaged line. A file that was dropped meanwhile has no lines.
 ///
-/// Only one line is in memory at a time. The allocator would keep a buffer for the whole file in every thread that has read one.
+/// Only one line is in memory at a time. The allocator would keep a buffer for the whole file in
+/// every thread that has read one.
 pub(crate) fn read<T>(
     segment: &Path,
     mut choose: impl FnMut(Timestamp, &str) -> Option<T>,

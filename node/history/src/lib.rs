@@ -1,5 +1,5 @@
-//! What a node remembers of the last day: events, the logs of removed tasks, the usage of resources, and the
-//! requests of its proxy.
+//! What a node remembers of the last day: events, the logs of removed tasks, the usage of
+//! resources, and the requests of its proxy.
 //!
 //! All of it is in files of bounded size below [`DIRECTORY`]. See docs/reference/history.md and
 //! docs/reference/usage.md.
@@ -7,23 +7,26 @@
 //! # Modules
 //!
 //! * `events` joins the events of the engine and of the manager, and keeps them in a journal.
-//! * `audit` keeps a manager's audit log, which has a directory of its own. It shares the files of `lane` with `events`.
+//! * `audit` keeps a manager's audit log, which has a directory of its own. It shares the files of
+//!   `lane` with `events`.
 //! * `logs` keeps the logs of removed tasks, and `usage` samples the machine and its containers.
-//! * `requests` keeps what the proxy has counted for each route and version. It shares the files of `day` with `usage`.
+//! * `requests` keeps what the proxy has counted for each route and version. It shares the files of
+//!   `day` with `usage`.
 //! * `grep` searches log lines, and `merge` joins streams that are each ordered by time.
 //!
 //! # What it never does
 //!
-//! This crate never calls another node. It syncs only audit records to disk, and sampling asks no shim.
+//! This crate never calls another node. It syncs only audit records to disk, and sampling asks no
+//! shim.
 //!
 //! # Invariants
 //!
-//! * Nothing here may stop or slow a container or the daemon. A file that can't be written or read is only a gap in the
-//!   history.
-//! * An event is kept without a program's arguments and without the text of an error, because those may contain a
-//!   password.
-//! * Events that keep repeating, such as those of a crash loop, have a quota of their own. They never push other events
-//!   out of the journal.
+//! * Nothing here may stop or slow a container or the daemon. A file that can't be written or read
+//!   is only a gap in the history.
+//! * An event is kept without a program's arguments and without the text of an error, because those
+//!   may contain a password.
+//! * Events that keep repeating, such as those of a crash loop, have a quota of their own. They
+//!   never push other events out of the journal.
 
 #![forbid(unsafe_code)]
 

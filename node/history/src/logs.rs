@@ -165,9 +165,9 @@ impl KeptLogs {
         }
     }
 
-    /// Removes what is too old or too much, and returns the time until the next log is too old. The service that takes
-    /// the most loses its oldest log first, so that a crash loop does not displace the logs of others. No log counts as
-    /// older than `age_max`.
+    /// Removes what is too old or too much, and returns the time until the next log is too old. The
+    /// service that takes the most loses its oldest log first, so that a crash loop does not
+    /// displace the logs of others. No log counts as older than `age_max`.
     fn prune(&self, bytes_max: u64, now: Timestamp, age_max: Duration) -> io::Result<Duration> {
         let mut services = BTreeMap::<_, (u64, VecDeque<_>)>::new();
         let mut surplus = Vec::new();
@@ -196,7 +196,8 @@ impl KeptLogs {
     }
 }
 
-/// The name of the directory for a task's log. The agent sets these labels, whatever the image or the service say.
+/// The name of the directory for a task's log. The agent sets these labels, whatever the image or
+/// the service say.
 fn name(log: &RemovedLog<'_>) -> Option<String> {
     let task_id = log.config.owner.task()?;
     let labels = &log.config.labels;

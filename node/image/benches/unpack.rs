@@ -1,10 +1,12 @@
 //! Times unpacking and pulling of a three-layer image of about 117 MiB compressed.
 //!
-//! `cargo bench -p shoal-image` needs root and Debian's `docker-registry`. Every figure is the median of the runs, with a fresh
-//! store each; the peak of the resident set is the whole process's.
+//! `cargo bench -p shoal-image` needs root and Debian's `docker-registry`. Every figure is the
+//! median of the runs, with a fresh store each; the peak of the resident set is the whole
+//! process's.
 //!
-//! `SHOAL_BENCH_DOCKER` (the socket of a dockerd) and `SHOAL_BENCH_PODMAN` (a command line up to and without `pull`) name
-//! rivals that pull the same image from the same registry. They must reach it by this network namespace's loopback.
+//! `SHOAL_BENCH_DOCKER` (the socket of a dockerd) and `SHOAL_BENCH_PODMAN` (a command line up to
+//! and without `pull`) name rivals that pull the same image from the same registry. They must reach
+//! it by this network namespace's loopback.
 
 #[path = "../tests/it/push.rs"]
 mod push;

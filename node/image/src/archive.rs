@@ -1,7 +1,7 @@
 //! Loads images from archives: `docker save` in both forms, OCI archives, OCI layout directories.
 //!
-//! An archive names its parts only at its end, so its files are first spooled to disk under their digests. Files that
-//! none of its images need are then deleted.
+//! An archive names its parts only at its end, so its files are first spooled to disk under their
+//! digests. Files that none of its images need are then deleted.
 
 use crate::content::{Content, ContentError, StagedBlob};
 use crate::ensure::EnsureError;
@@ -268,7 +268,8 @@ impl Spool {
         Ok(Self { content: Arc::clone(content), parts, published: BTreeMap::new() })
     }
 
-    /// The images, with their blobs published; the hold keeps the blobs until the images are in the list.
+    /// The images, with their blobs published; the hold keeps the blobs until the images are in the
+    /// list.
     fn images(
         mut self,
         inner: &Arc<crate::store::Inner>,
@@ -377,7 +378,8 @@ impl Spool {
         listed
     }
 
-    /// Docker's list names the platform of the machine that wrote it. The index may have this machine's too.
+    /// Docker's list names the platform of the machine that wrote it. The index may have this
+    /// machine's too.
     fn prefer_own_platform(
         &mut self,
         image: &mut Found,
@@ -396,7 +398,8 @@ impl Spool {
         Ok(())
     }
 
-    /// Keeps the index of an image with its other platforms, and names with a digest that the archive proves.
+    /// Keeps the index of an image with its other platforms, and names with a digest that the
+    /// archive proves.
     fn keep_origin(
         &mut self,
         image: &mut Found,
@@ -591,7 +594,8 @@ fn expect_digest(path: &str, expected: &Digest, found: Digest) -> Result<(), Loa
     Err(LoadError::WrongDigest { path: path.to_owned(), found })
 }
 
-/// The names of an image in an OCI layout. A bare tag, which the specification allows too, names no repository.
+/// The names of an image in an OCI layout. A bare tag, which the specification allows too, names no
+/// repository.
 fn layout_names(entry: &Descriptor) -> Vec<Reference> {
     let names = NAME_ANNOTATIONS.iter().filter_map(|key| entry.annotations.get(*key));
     let full = names.filter(|name| name.contains(['/', ':']));
@@ -599,7 +603,8 @@ fn layout_names(entry: &Descriptor) -> Vec<Reference> {
     parsed.filter(is_tag).take(1).collect()
 }
 
-/// Whether an archive may give an image this name. One with a digest needs proof: see `keep_origin`.
+/// Whether an archive may give an image this name. One with a digest needs proof: see
+/// `keep_origin`.
 fn is_tag(name: &Reference) -> bool {
     name.digest().is_none()
 }

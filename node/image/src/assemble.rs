@@ -1,6 +1,8 @@
-//! Gives built images the form that a build has asked for: an index of platforms, annotations, Docker's media types.
+//! Gives built images the form that a build has asked for: an index of platforms, annotations,
+//! Docker's media types.
 //!
-//! The store has one manifest and one index for each id. So the form goes into the configuration, and with it into the id.
+//! The store has one manifest and one index for each id. So the form goes into the configuration,
+//! and with it into the id.
 
 use crate::attestation::{Attestation, documents};
 use crate::config::sorted_json;
@@ -65,7 +67,8 @@ pub enum AnnotationError {
 }
 
 impl Form {
-    /// Adds BuildKit's attribute `annotation.KEY` or `annotation-LEVEL.KEY`, which may have a platform in brackets.
+    /// Adds BuildKit's attribute `annotation.KEY` or `annotation-LEVEL.KEY`, which may have a
+    /// platform in brackets.
     pub fn annotate(&mut self, attribute: &str, value: &str) -> Result<(), AnnotationError> {
         let wrong = || AnnotationError::Unsupported { attribute: attribute.to_owned() };
         let parts = attribute.split_once('.').filter(|(_, key)| !key.is_empty());
@@ -116,8 +119,9 @@ impl Form {
 }
 
 impl ImageStore {
-    /// Makes one image of `images`, on which the caller holds leases. This machine's platform can run, or else a variant
-    /// of it, or else the first. `attested` has a list for each image, and needs a form with an index.
+    /// Makes one image of `images`, on which the caller holds leases. This machine's platform can
+    /// run, or else a variant of it, or else the first. `attested` has a list for each image, and
+    /// needs a form with an index.
     pub async fn assemble(
         &self,
         images: Vec<Image>,
@@ -197,14 +201,15 @@ impl Assembly {
             role.assign(index, &id, old.is_none());
             let notes = index.notes_mut(&id);
             notes.origin = origin;
-            // Services may be pinned to the old manifest, which describes the same image with other blobs. So its digest
-            // is remembered.
+            // Services may be pinned to the old manifest, which describes the same image with other
+            // blobs. So its digest is remembered.
             notes.shared.twins.extend(old.filter(|old| *old != manifest));
             Ok(self.inner.lease(&id, holder))
         })
     }
 
-    /// Stores the documents of one platform, and returns its id, its record and its entry for the index.
+    /// Stores the documents of one platform, and returns its id, its record and its entry for the
+    /// index.
     fn manifest(
         &mut self,
         image: &Image,

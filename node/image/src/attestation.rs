@@ -94,8 +94,8 @@ pub(crate) fn documents(all: &[Attestation], subject: &Digest) -> (Vec<String>, 
     (blobs, entry)
 }
 
-/// Stores a copy of an attestation manifest whose subject has another digest now. Only digests change, so all sizes
-/// stay. Blocks.
+/// Stores a copy of an attestation manifest whose subject has another digest now. Only digests
+/// change, so all sizes stay. Blocks.
 pub(crate) fn restate(
     inner: &Arc<Inner>,
     mut variant: Variant,

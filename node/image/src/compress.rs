@@ -1,4 +1,5 @@
-//! Compresses a layer on all processors. The bytes depend only on the layer, not on the number of threads.
+//! Compresses a layer on all processors. The bytes depend only on the layer, not on the number of
+//! threads.
 
 use crate::content::{BlobStage, Content, ContentError, StagedBlob};
 use flate2::{Compress, FlushCompress};
@@ -53,8 +54,8 @@ impl Codec {
     }
 }
 
-/// Writes the compressed form of a blob to a temporary file, and verifies the blob. Blocks. Returns `None` if `wanted` has
-/// returned false in the meantime.
+/// Writes the compressed form of a blob to a temporary file, and verifies the blob. Blocks. Returns
+/// `None` if `wanted` has returned false in the meantime.
 pub(crate) fn compress(
     content: &Arc<Content>,
     blob: &Digest,

@@ -3,7 +3,8 @@
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// A configuration without its `rootfs`. What it inherits stays JSON, so that unknown fields survive.
+/// A configuration without its `rootfs`. What it inherits stays JSON, so that unknown fields
+/// survive.
 #[derive(Debug, Default, Serialize)]
 pub struct NewConfig {
     /// An object with the fields that name the platform.
@@ -54,7 +55,8 @@ impl From<HistoryLine> for Value {
     }
 }
 
-/// A document whose keys are written in sorted order, so that its digest does not depend on the order of a struct's fields.
+/// A document whose keys are written in sorted order, so that its digest does not depend on the
+/// order of a struct's fields.
 pub fn sorted_json(document: &impl Serialize) -> Value {
     serde_json::to_value(document).unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! Files of the store: where they are, and how they become visible.
 //!
-//! Everything is made under `tmp/`, synced, and renamed into place. Anything in place is complete; anything under
-//! `tmp/` after a crash is garbage.
+//! Everything is made under `tmp/`, synced, and renamed into place. Anything in place is complete;
+//! anything under `tmp/` after a crash is garbage.
 
 use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::hash::{Hasher, sha256};
@@ -277,7 +277,8 @@ impl StagedBlob {
     }
 }
 
-/// A path under `tmp/` that is removed, tree and all, when this is dropped. After a rename there is nothing to remove.
+/// A path under `tmp/` that is removed, tree and all, when this is dropped. After a rename there is
+/// nothing to remove.
 #[derive(Debug)]
 pub(crate) struct TmpPath(pub(crate) PathBuf);
 

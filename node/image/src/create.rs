@@ -51,9 +51,11 @@ pub enum CreateError {
 pub struct NewImage {
     /// A JSON object. Its `rootfs` is filled in.
     pub config: Value,
-    /// Layers of images on which the caller holds leases. One that is in a new place is unpacked when it is first needed.
+    /// Layers of images on which the caller holds leases. One that is in a new place is unpacked
+    /// when it is first needed.
     pub below: Vec<Layer>,
-    /// The tar of a layer on top. If it has no entries, the last line of the history is marked as empty instead.
+    /// The tar of a layer on top. If it has no entries, the last line of the history is marked as
+    /// empty instead.
     pub layer: Option<mpsc::Receiver<io::Result<Bytes>>>,
     pub role: Role,
 }
@@ -65,7 +67,8 @@ pub enum Role {
         names: Vec<Reference>,
         parent: Option<Digest>,
     },
-    /// The result of a build step. It is found only by its id, and stays until [`ImageStore::remove_steps`].
+    /// The result of a build step. It is found only by its id, and stays until
+    /// [`ImageStore::remove_steps`].
     Step,
 }
 
@@ -113,7 +116,8 @@ impl ImageStore {
         Ok(self.create(new, "an import").await?.0)
     }
 
-    /// Makes an image, with a lease for `holder`. It is durable when this returns, and invisible before.
+    /// Makes an image, with a lease for `holder`. It is durable when this returns, and invisible
+    /// before.
     pub async fn create(
         &self,
         new: NewImage,
@@ -171,7 +175,8 @@ impl Role {
             Self::Step if is_new => index.notes_mut(id).standing = KeepReason::Step,
             Self::Step => {}
             Self::Listed { names, parent } => {
-                // Only an image that already existed can be a parent, so the parents never form a circle.
+                // Only an image that already existed can be a parent, so the parents never form a
+                // circle.
                 if is_new {
                     index.notes_mut(id).parent =
                         parent.filter(|parent| *index.standing(parent) == KeepReason::Listed);

@@ -29,7 +29,8 @@ impl ImageStore {
         Registry::reach(&self.inner.options, reference, None, false).await.is_ok()
     }
 
-    /// The digest that the tag of `reference` has in its registry. Docker Hub counts no pull for this question.
+    /// The digest that the tag of `reference` has in its registry. Docker Hub counts no pull for
+    /// this question.
     ///
     /// # Errors
     /// The registry can't be reached, or does not know the image.
@@ -51,7 +52,8 @@ impl ImageStore {
     /// Resolves `reference` in its registry.
     ///
     /// # Errors
-    /// The registry can't be reached, does not know the image, or has something else under the name.
+    /// The registry can't be reached, does not know the image, or has something else under the
+    /// name.
     pub async fn distribution(
         &self,
         reference: &Reference,

@@ -42,8 +42,9 @@ impl Drop for CancelOnDrop {
 }
 
 impl ImageStore {
-    /// Makes sure that all layers have a blob and a snapshot, and fills in their unpacked sizes. Layers are worked on in
-    /// parallel and become visible from the lowest up. `registry` is where missing blobs come from.
+    /// Makes sure that all layers have a blob and a snapshot, and fills in their unpacked sizes.
+    /// Layers are worked on in parallel and become visible from the lowest up. `registry` is where
+    /// missing blobs come from.
     pub(crate) async fn ensure_layers(
         &self,
         layers: &mut [Layer],

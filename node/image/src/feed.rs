@@ -9,7 +9,8 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
-/// Reads `source` on the runtime and hands its bytes on through a bounded channel; stops when the receiver is dropped.
+/// Reads `source` on the runtime and hands its bytes on through a bounded channel; stops when the
+/// receiver is dropped.
 pub(crate) fn feed(
     mut source: impl AsyncRead + Send + Unpin + 'static,
 ) -> mpsc::Receiver<Result<Bytes, io::Error>> {
@@ -34,8 +35,8 @@ pub(crate) fn feed(
     receiver
 }
 
-/// As [`feed`], with xz and bzip2 undone on the way. A few bytes of those can mean hours of work, so the stream fails as soon
-/// as the caller drops `wanted`.
+/// As [`feed`], with xz and bzip2 undone on the way. A few bytes of those can mean hours of work,
+/// so the stream fails as soon as the caller drops `wanted`.
 pub(crate) async fn feed_archive(
     mut source: impl AsyncRead + Send + Unpin + 'static,
     wanted: &Arc<()>,

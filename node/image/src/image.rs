@@ -38,7 +38,8 @@ pub struct Image {
     pub parent: Option<Digest>,
     /// When the image was last tagged on this node.
     pub tagged: Option<Timestamp>,
-    /// Whether the image was removed by force, and is only kept for the stopped containers that use it.
+    /// Whether the image was removed by force, and is only kept for the stopped containers that use
+    /// it.
     pub retired: bool,
 }
 
@@ -53,18 +54,21 @@ impl Image {
         lines
     }
 
-    /// The fields of its configuration that describe its platform: the start of a configuration for a child.
+    /// The fields of its configuration that describe its platform: the start of a configuration for
+    /// a child.
     pub fn machine(&self) -> serde_json::Value {
         let keys = ["os", "architecture", "variant", "os.version"].into_iter();
         keys.filter_map(|key| Some((key, self.json.get(key)?.clone()))).collect()
     }
 
-    /// The stack that it says it was built for. An image can lie about that, but only to give itself away.
+    /// The stack that it says it was built for. An image can lie about that, but only to give
+    /// itself away.
     pub fn stack(&self) -> Option<&str> {
         self.json.get(STACK_FIELD)?.as_str()
     }
 
-    /// Whether one of its names is in the repository of `name`. A name with a digest finds an image without that.
+    /// Whether one of its names is in the repository of `name`. A name with a digest finds an image
+    /// without that.
     pub fn is_in_repository_of(&self, name: &Reference) -> bool {
         let mut own = self.repo_tags.iter().chain(&self.repo_digests);
         own.any(|own| Reference::parse(own).is_ok_and(|own| own.repository() == name.repository()))

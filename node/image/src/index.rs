@@ -1,7 +1,7 @@
 //! The list of images: one small file, replaced atomically.
 //!
-//! Its first line has the format version and the digest of the rest, so that a truncated or altered file is noticed and no
-//! part of it is used.
+//! Its first line has the format version and the digest of the rest, so that a truncated or altered
+//! file is noticed and no part of it is used.
 
 use crate::compress::Codec;
 use crate::content::{Content, ContentError, TmpPath};
@@ -80,7 +80,8 @@ pub(crate) struct Notes {
     pub(crate) origin: Option<Origin>,
 }
 
-/// The form in which others know an image: it was pulled, or loaded with an index or under its digest.
+/// The form in which others know an image: it was pulled, or loaded with an index or under its
+/// digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
     /// The rest is void once the image has another manifest.
@@ -106,7 +107,8 @@ pub(crate) enum KeepReason {
     Listed,
     /// The result of a build step.
     Step,
-    /// Removed by force while these containers used it. Leases can't record this: they are taken again after a restart.
+    /// Removed by force while these containers used it. Leases can't record this: they are taken
+    /// again after a restart.
     Retired(Vec<String>),
 }
 
@@ -233,8 +235,8 @@ impl Index {
         let stage = || state::stage(&path, &bytes, 0o644, Durability::Synced);
         let shrinks = || fs::metadata(&path).is_ok_and(|old| old.len() > bytes.len() as u64);
         let staged = match stage() {
-            // The user must be able to remove images when the disk is full. Deleting the previous list makes room, and it
-            // was about to be replaced anyway.
+            // The user must be able to remove images when the disk is full. Deleting the previous
+            // list makes room, and it was about to be replaced anyway.
             Err(err) if is_disk_full(&err) && shrinks() => {
                 fs::remove_file(content.root().join(BEFORE_FILE))
                     .or(Err(err))

@@ -1,7 +1,7 @@
 //! One layer, from a stream of bytes to a snapshot that waits to become visible.
 //!
-//! Hashing, storing, decompressing, hashing again and unpacking happen in one pass over the stream, on one blocking
-//! thread per layer, with no more of the layer in memory than a few buffers.
+//! Hashing, storing, decompressing, hashing again and unpacking happen in one pass over the stream,
+//! on one blocking thread per layer, with no more of the layer in memory than a few buffers.
 
 use crate::content::{BlobStage, Content, ContentError, StagedBlob, TmpPath};
 use bytes::Bytes;

@@ -1,7 +1,9 @@
-//! The images of a node: content-addressed blobs, unpacked layers for overlayfs, archives and registries.
+//! The images of a node: content-addressed blobs, unpacked layers for overlayfs, archives and
+//! registries.
 //!
-//! A layer is kept twice. Containers mount the unpacked form, which is called a snapshot. The blob in which the layer
-//! arrived is kept too, so that other nodes can fetch it from here under the digest that the manifest names.
+//! A layer is kept twice. Containers mount the unpacked form, which is called a snapshot. The blob
+//! in which the layer arrived is kept too, so that other nodes can fetch it from here under the
+//! digest that the manifest names.
 //!
 //! # Modules
 //!
@@ -9,23 +11,25 @@
 //! * `registry`, `pull`, `push` and `variants` talk to registries and choose among platforms. See
 //!   docs/reference/registries.md.
 //! * `archive` and `save` read and write the archives of `docker load` and `docker save`.
-//! * `assemble` gives a built image its index, its annotations and its media types. `attestation` adds in-toto
-//!   statements about it.
+//! * `assemble` gives a built image its index, its annotations and its media types. `attestation`
+//!   adds in-toto statements about it.
 //! * `verify` checks that a blob holds the layer that an image's configuration claims.
-//! * `share` offers images to other nodes, and receives them in pieces. It knows nothing of the nodes themselves, and
-//!   never trusts the source of a piece.
+//! * `share` offers images to other nodes, and receives them in pieces. It knows nothing of the
+//!   nodes themselves, and never trusts the source of a piece.
 //!
 //! # What it never does
 //!
-//! This crate mounts nothing, knows nothing of containers, and writes nothing outside of the store's own directory.
+//! This crate mounts nothing, knows nothing of containers, and writes nothing outside of the
+//! store's own directory.
 //!
 //! # Invariants
 //!
-//! * A file is moved to its final path only after its digest was verified and its bytes were synced.
+//! * A file is moved to its final path only after its digest was verified and its bytes were
+//!   synced.
 //! * No layer, however hostile, writes outside of its own directory.
 //! * A push changes only manifests that no registry has yet, so a pulled image keeps its digest.
-//! * The store has one manifest and one index for each image id. Built images that differ in form therefore get
-//!   different ids.
+//! * The store has one manifest and one index for each image id. Built images that differ in form
+//!   therefore get different ids.
 
 mod archive;
 mod assemble;

@@ -1,4 +1,5 @@
-//! Manifests, indexes and configurations as registries and archives have them: the fields that matter here.
+//! Manifests, indexes and configurations as registries and archives have them: the fields that
+//! matter here.
 
 use crate::image::{DockerConfig, Layer};
 use crate::machine::machine_platform;
@@ -201,8 +202,8 @@ impl ImageIndex {
         }
     }
 
-    /// The entry for `wanted`; among several the plainest variant that each machine of the architecture can run.
-    /// If a variant is wanted, the highest one that is not above it.
+    /// The entry for `wanted`; among several the plainest variant that each machine of the
+    /// architecture can run. If a variant is wanted, the highest one that is not above it.
     pub(crate) fn select(&self, wanted: &Platform) -> Result<&Descriptor, ManifestError> {
         let is_manifest = |d: &&Descriptor| {
             d.media_type.is_empty()

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 use tokio::sync::mpsc;
 
-/// Events that wait for a slow reader of [`ProgressSink::channel`]; byte counts are left out when it is half full.
+/// Events that wait for a slow reader of [`ProgressSink::channel`]; byte counts are left out when
+/// it is half full.
 pub const PROGRESS_EVENTS_MAX: usize = 1024;
 /// Least time between two byte counts of one layer.
 const PROGRESS_PERIOD_MS: u64 = 100;

@@ -77,7 +77,8 @@ impl PullError {
 }
 
 impl ImageStore {
-    /// Asks the registry of `reference` whether it takes these credentials; the image itself need not exist.
+    /// Asks the registry of `reference` whether it takes these credentials; the image itself need
+    /// not exist.
     ///
     /// # Errors
     /// [`RegistryError::Denied`] when it does not, or why it could not be reached.
@@ -193,7 +194,8 @@ impl ImageStore {
         (is_same && pairs.any(|(own, other)| own.blob != other.blob)).then(|| record.clone())
     }
 
-    /// A manifest that is new here may name the id of somebody else's image, so its registry must show that it has it.
+    /// A manifest that is new here may name the id of somebody else's image, so its registry must
+    /// show that it has it.
     async fn config_bytes(
         &self,
         registry: &Registry,

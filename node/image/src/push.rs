@@ -1,6 +1,7 @@
 //! Pushes an image to a registry: blobs first, and last the document that the name points to.
 //!
-//! Content from a registry is pushed byte for byte. Layers that were made here are compressed on the way.
+//! Content from a registry is pushed byte for byte. Layers that were made here are compressed on
+//! the way.
 
 use crate::assemble::FORM_FIELD;
 use crate::attestation::restate;
@@ -43,7 +44,8 @@ pub struct Pushed {
     pub digest: Digest,
     /// The media type, digest and size of what was pushed, as an OCI descriptor.
     pub descriptor: Value,
-    /// The descriptor of the image's index, if that was left out because some of its platforms are not here.
+    /// The descriptor of the image's index, if that was left out because some of its platforms are
+    /// not here.
     pub instead_of: Option<Value>,
 }
 
@@ -73,8 +75,8 @@ impl From<RegistryError> for PushError {
 }
 
 impl ImageStore {
-    /// Pushes an image under the tag of `target`, or without a tag only under its digest. The image need not have that
-    /// name. Dropping the future ends the push, and the tag stays as it was.
+    /// Pushes an image under the tag of `target`, or without a tag only under its digest. The image
+    /// need not have that name. Dropping the future ends the push, and the tag stays as it was.
     pub fn push<'a>(
         &'a self,
         image: &'a Image,
@@ -159,8 +161,8 @@ struct Pusher<'a> {
 }
 
 impl Pusher<'_> {
-    /// Brings all manifests of the index into the repository, and returns the index that names them as they were sent.
-    /// `None`: one is neither here nor in the registry.
+    /// Brings all manifests of the index into the repository, and returns the index that names them
+    /// as they were sent. `None`: one is neither here nor in the registry.
     async fn index(&self, variants: &Variants) -> Result<Option<Stored>, PushError> {
         let (here, absent): (Vec<_>, Vec<_>) =
             variants.list.iter().partition(|variant| variant.is_available());
@@ -206,7 +208,8 @@ impl Pusher<'_> {
         Ok(Some(top))
     }
 
-    /// Takes a platform that is not here from a repository of the same registry that the image came from.
+    /// Takes a platform that is not here from a repository of the same registry that the image came
+    /// from.
     async fn borrow_manifest(&self, digest: &Digest) -> Result<bool, PushError> {
         if self.registry.has_manifest(digest).await? {
             return Ok(true);
@@ -305,7 +308,8 @@ impl Pusher<'_> {
         Ok(staged.await??.ok_or(RegistryError::Stopped)?)
     }
 
-    /// Whether the repository has `sent`, the form in which `blob` travels, or gets it from another repository.
+    /// Whether the repository has `sent`, the form in which `blob` travels, or gets it from another
+    /// repository.
     async fn is_there(
         &self,
         blob: &Digest,
@@ -325,7 +329,8 @@ impl Pusher<'_> {
         Ok(false)
     }
 
-    /// Other repositories of the registry that an image with this blob was pulled from or pushed to.
+    /// Other repositories of the registry that an image with this blob was pulled from or pushed
+    /// to.
     fn sources(&self, blob: &Digest) -> Vec<String> {
         let index = self.store.inner.index();
         let has_blob = |id: &Digest| {

@@ -1,7 +1,9 @@
-//! Rebuilds a damaged list of images, from the list before the last change and from the blobs in the store.
+//! Rebuilds a damaged list of images, from the list before the last change and from the blobs in
+//! the store.
 //!
-//! A blob is accepted only if it matches its digest, so every image that is found is intact. Blobs contain no image names.
-//! The names in the older list are therefore restored, and newer ones are lost.
+//! A blob is accepted only if it matches its digest, so every image that is found is intact. Blobs
+//! contain no image names. The names in the older list are therefore restored, and newer ones are
+//! lost.
 
 use crate::content::{Content, ContentError, sync_dir};
 use crate::index::{INDEX_FILE, ImageRecord, Index};
@@ -30,7 +32,8 @@ pub(crate) fn damaged_lists(root: &Path) -> Result<Vec<PathBuf>, ContentError> {
     Ok(found)
 }
 
-/// Whether there are images but no list. Taking that for an empty list would delete the layers of running containers.
+/// Whether there are images but no list. Taking that for an empty list would delete the layers of
+/// running containers.
 pub(crate) fn is_list_lost(content: &Content) -> Result<bool, ContentError> {
     if content.root().join(INDEX_FILE).exists() {
         return Ok(false);
@@ -50,7 +53,8 @@ pub(crate) fn rebuild(content: &Content, reason: &str) -> Result<Index, ContentE
     let named = index.names.len();
     let verified = Verified::default();
     for manifest in documents(content)? {
-        // The manifests of other platforms and of refused images were never compared with their blobs.
+        // The manifests of other platforms and of refused images were never compared with their
+        // blobs.
         if let Some((id, record)) = image(content, manifest)
             && !index.images.contains_key(&id)
             && record

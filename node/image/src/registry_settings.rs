@@ -1,4 +1,5 @@
-//! The daemon's settings for registries: mirrors, insecure registries and proxies. They can change while it runs.
+//! The daemon's settings for registries: mirrors, insecure registries and proxies. They can change
+//! while it runs.
 
 use hyper::Uri;
 use hyper::http::uri::{Authority, Scheme};

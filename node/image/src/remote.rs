@@ -23,7 +23,8 @@ use tokio::sync::mpsc;
 pub type Blob = mpsc::Receiver<std::io::Result<Bytes>>;
 type Layout = Box<dyn Fn(&Digest) -> Blob + Send + Sync>;
 
-/// The manifest and the configuration of an image. The layers that it fetches stay at least until it is dropped.
+/// The manifest and the configuration of an image. The layers that it fetches stay at least until
+/// it is dropped.
 pub struct RemoteImage {
     /// The digest of the index or manifest that its name points to.
     pub digest: Digest,
@@ -65,7 +66,8 @@ impl ImageStore {
         })
     }
 
-    /// Like [`Self::remote_image`], for the manifest or index `top` among the blobs that `layout` sends.
+    /// Like [`Self::remote_image`], for the manifest or index `top` among the blobs that `layout`
+    /// sends.
     pub fn layout_image<'a>(
         &'a self,
         top: Digest,
@@ -156,7 +158,8 @@ impl ImageStore {
 }
 
 impl RemoteImage {
-    /// Fetches and verifies one of its layers, and unpacks it on `below`, for which the caller holds a lease.
+    /// Fetches and verifies one of its layers, and unpacks it on `below`, for which the caller
+    /// holds a lease.
     pub fn fetch<'a>(
         &'a self,
         layer: &'a Layer,

@@ -18,7 +18,8 @@ pub struct Removal {
     pub keep_parents: bool,
     /// The holders of leases that are stopped containers.
     pub stopped: BTreeSet<String>,
-    /// Images that go only by force, and never as the parent of another. Each has the name of a service that needs it.
+    /// Images that go only by force, and never as the parent of another. Each has the name of a
+    /// service that needs it.
     pub needed: BTreeMap<Reference, String>,
 }
 
@@ -43,7 +44,8 @@ pub enum RemoveError {
 type Edit = Box<dyn FnOnce(&mut Remover<'_>) -> Result<(), RemoveError> + Send>;
 
 impl ImageStore {
-    /// Takes a name away, or all names of an id. The image goes with its last name, unless something needs it.
+    /// Takes a name away, or all names of an id. The image goes with its last name, unless
+    /// something needs it.
     pub async fn remove(
         &self,
         name_or_id: &str,
@@ -64,7 +66,8 @@ impl ImageStore {
         self.sweep(move |id, standing| *standing == KeepReason::Step && !keep.contains(id)).await
     }
 
-    /// Removes retired images whose last container went in a crash. All containers must have their leases.
+    /// Removes retired images whose last container went in a crash. All containers must have their
+    /// leases.
     pub async fn remove_retired(&self) -> Result<Vec<Removed>, RemoveError> {
         self.sweep(|_, standing| matches!(standing, KeepReason::Retired(_))).await
     }
@@ -110,7 +113,8 @@ impl ImageStore {
 }
 
 impl ImageLease {
-    /// Ends the lease because its holder is gone for good. A retired image goes with its last holder.
+    /// Ends the lease because its holder is gone for good. A retired image goes with its last
+    /// holder.
     pub async fn release(self) {
         if !matches!(self.inner.index().standing(&self.image), KeepReason::Retired(_)) {
             return;

@@ -1,5 +1,5 @@
-//! Writes images as one archive that is both an OCI layout and Docker's own format. Blobs stay as they were received.
-//! Under the digest that a push gave it, an image is written as it was sent.
+//! Writes images as one archive that is both an OCI layout and Docker's own format. Blobs stay as
+//! they were received. Under the digest that a push gave it, an image is written as it was sent.
 
 use crate::archive::{DockerEntry, NAME_ANNOTATIONS, blob_name};
 use crate::compress::{Codec, compress};
@@ -42,7 +42,8 @@ type Repacked = BTreeMap<Digest, (Digest, Codec)>;
 type Archive = mpsc::Receiver<io::Result<Bytes>>;
 
 impl ImageStore {
-    /// The images with these names or ids, and their archive. A repository without a tag stands for all of its tags.
+    /// The images with these names or ids, and their archive. A repository without a tag stands for
+    /// all of its tags.
     pub fn save(&self, names: &[&str]) -> Result<(Vec<Image>, Archive), ResolveError> {
         self.save_platforms(names, &[])
     }
@@ -148,7 +149,8 @@ impl ImageStore {
         Ok(saved)
     }
 
-    /// Saves an image in the form in which it was pushed, since only that form matches the digest in its name.
+    /// Saves an image in the form in which it was pushed, since only that form matches the digest
+    /// in its name.
     fn take_pushed_form(&self, saved: &mut Saved) {
         let [variant] = saved.variants.as_mut_slice() else { return };
         let index = self.inner.index();

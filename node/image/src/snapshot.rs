@@ -1,6 +1,8 @@
-//! Unpacked layers: `snapshots/<chain id>/fs` beside `layer.json`, and short links for mount options.
+//! Unpacked layers: `snapshots/<chain id>/fs` beside `layer.json`, and short links for mount
+//! options.
 //!
-//! A snapshot directory is complete if it exists: it got its name by one rename, after everything in it was synced.
+//! A snapshot directory is complete if it exists: it got its name by one rename, after everything
+//! in it was synced.
 
 use crate::content::{Content, ContentError, sync_dir};
 use crate::image::Layer;
@@ -73,7 +75,8 @@ impl Content {
         }
     }
 
-    /// Makes a staged layer visible: its blob, then its snapshot. `below` are the chain ids under it, lowest first.
+    /// Makes a staged layer visible: its blob, then its snapshot. `below` are the chain ids under
+    /// it, lowest first.
     pub(crate) fn commit_layer(
         &self,
         staged: StagedLayer,
@@ -124,8 +127,8 @@ impl Content {
         sync_dir(&self.snapshots_dir())
     }
 
-    /// Gives directories that the archive used without listing them the owner, mode and time of the layer below, so that
-    /// the merged tree does not change for them.
+    /// Gives directories that the archive used without listing them the owner, mode and time of the
+    /// layer below, so that the merged tree does not change for them.
     fn inherit_metadata(&self, staged: &StagedLayer, below: &[Digest]) -> Result<(), ContentError> {
         let tree = staged.dir.0.join("fs");
         for path in &staged.unpacked.implicit {
@@ -134,7 +137,8 @@ impl Content {
                 .iter()
                 .rev()
                 .find_map(|chain| plain_directory(&self.snapshot_dir(chain).join("fs"), path).ok());
-            // Most layers below have no such directory: only for those that do, the own one is looked up as well.
+            // Most layers below have no such directory: only for those that do, the own one is
+            // looked up as well.
             let Some(lower) = lower else { continue };
             let Ok(own) = plain_directory(&tree, path) else {
                 continue;

@@ -139,8 +139,8 @@ pub(crate) struct Inner {
     uses: Mutex<Uses>,
     layer_locks: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
     pub(crate) changed: tokio::sync::watch::Sender<()>,
-    /// Held as long as this process has the store. Closing the file would not release it: a child that is being spawned
-    /// has a copy of the descriptor.
+    /// Held as long as this process has the store. Closing the file would not release it: a child
+    /// that is being spawned has a copy of the descriptor.
     _lock: Flock<File>,
 }
 
@@ -156,7 +156,8 @@ impl ImageStore {
     /// Opens or makes the store, and removes what a crash left half done; blocks.
     ///
     /// # Errors
-    /// [`OpenError`]: the directory can't be used, another process has it, or the list of images is of a newer program.
+    /// [`OpenError`]: the directory can't be used, another process has it, or the list of images is
+    /// of a newer program.
     pub fn open(options: ImageStoreOptions) -> Result<Self, OpenError> {
         crate::content::make_dir(&options.root)?;
         let lock_path = options.root.join("lock");
@@ -209,13 +210,15 @@ impl ImageStore {
     /// [`ResolveError`].
     pub fn resolve(&self, name_or_id: &str) -> Result<Image, ResolveError> {
         let id = self.inner.find(name_or_id).map(|(id, _)| id).or_else(|err| {
-            // A service is pinned to the manifest of an image that was made here, and whose tag may have moved on.
+            // A service is pinned to the manifest of an image that was made here, and whose tag may
+            // have moved on.
             let digest = Reference::parse(name_or_id).ok().and_then(|name| name.digest().cloned());
             digest.and_then(|digest| self.inner.index().pinned(&digest).cloned()).ok_or(err)
         })?;
         let name = || name_or_id.to_owned();
         let image = self.inner.image(&id).ok_or_else(|| ResolveError::Damaged { name: name() })?;
-        // Any digest can be written behind a name, so a stack's name must not lead to the image of another.
+        // Any digest can be written behind a name, so a stack's name must not lead to the image of
+        // another.
         let pinned = Reference::parse(name_or_id).ok().filter(|name| name.digest().is_some());
         match pinned.as_ref().and_then(stack_of) {
             Some(stack) if image.stack() != Some(stack) => {
@@ -300,8 +303,8 @@ impl ImageStore {
         self.inner.content.root().join("empty")
     }
 
-    /// Keeps an image and its layers until the lease is dropped. `holder` is a container id, reported on any attempt to
-    /// remove the image.
+    /// Keeps an image and its layers until the lease is dropped. `holder` is a container id,
+    /// reported on any attempt to remove the image.
     ///
     /// # Errors
     /// [`ResolveError::NotFound`] when the image is gone.
@@ -377,7 +380,8 @@ impl Inner {
     }
 
     pub(crate) fn hold(self: &Arc<Self>, names: Vec<Digest>) -> Hold {
-        // The writer's lock is taken first, so that a garbage collection either sees this hold or has already finished.
+        // The writer's lock is taken first, so that a garbage collection either sees this hold or
+        // has already finished.
         let _writer = self.writer.lock();
         let mut uses = self.uses.lock();
         for name in &names {
@@ -427,7 +431,8 @@ impl Inner {
             if let Some(old) = index.images.insert(id.clone(), record)
                 && old.manifest != manifest
             {
-                // Services may be pinned to the image's old manifest or indexes, so their digests are remembered.
+                // Services may be pinned to the image's old manifest or indexes, so their digests
+                // are remembered.
                 let shared = &mut index.notes_mut(id).shared;
                 shared
                     .twins
@@ -568,7 +573,8 @@ impl Inner {
                 }
             }
             for name in file_names(&self.content.snapshots_dir())? {
-                // Every chain id is a SHA-256, but for the lowest layer of an image that uses SHA-512 for it.
+                // Every chain id is a SHA-256, but for the lowest layer of an image that uses
+                // SHA-512 for it.
                 let ids = ["sha256", "sha512"].map(|a| format!("{a}:{name}").parse::<Digest>());
                 let id = ids.into_iter().find_map(Result::ok);
                 let path = self.content.snapshots_dir().join(name);

@@ -1,6 +1,7 @@
 //! The platforms of an image: the index that it came with, and which of its manifests are here.
 //!
-//! One platform is unpacked and can run. The others are only blobs, which `save`, `push` and `share` pass on.
+//! One platform is unpacked and can run. The others are only blobs, which `save`, `push` and
+//! `share` pass on.
 
 use crate::config::sorted_json;
 use crate::content::{Content, ContentError};
@@ -156,7 +157,8 @@ impl Variants {
         })
     }
 
-    /// The blobs of a whole OCI layout, and the descriptor of the last, which is its top. An index with gaps is left out.
+    /// The blobs of a whole OCI layout, and the descriptor of the last, which is its top. An index
+    /// with gaps is left out.
     pub fn layout(&self) -> (Vec<Digest>, Value) {
         if self.has_index() && self.list.iter().all(Variant::is_available) {
             return (self.content(), self.descriptor());
@@ -174,7 +176,8 @@ impl Variants {
 }
 
 impl ImageStore {
-    /// The configuration and the layers of one platform of an image, if they are here and fit each other.
+    /// The configuration and the layers of one platform of an image, if they are here and fit each
+    /// other.
     pub async fn variant(&self, image: &Image, wanted: &Platform) -> Option<(Value, Vec<Layer>)> {
         let (config, layers) = self.claimed_variant(image, wanted)?;
         for layer in &layers {
@@ -218,7 +221,8 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// The index with this digest, and its manifests. `None`: the store has no such index. Reads small files.
+    /// The index with this digest, and its manifests. `None`: the store has no such index. Reads
+    /// small files.
     pub(crate) fn listed_in(&self, digest: &Digest) -> Option<(Stored, Vec<Variant>)> {
         let top = Stored::read(&self.content, digest).ok()?;
         let ImageIndex { manifests, .. } = serde_json::from_slice(&top.bytes).ok()?;
@@ -229,7 +233,8 @@ impl Inner {
         Some((top, list.collect()))
     }
 
-    /// The index of an image that keeps other platforms, and those of its manifests that are whole and no attestations.
+    /// The index of an image that keeps other platforms, and those of its manifests that are whole
+    /// and no attestations.
     pub(crate) fn kept_platforms(
         &self,
         index: &Index,

@@ -1,7 +1,7 @@
 //! Whether a blob holds the tar that a configuration says it does.
 //!
-//! That the blob and a snapshot of the tar are both here proves nothing: they may have come from different senders.
-//! Every pair in the list of images has been verified.
+//! That the blob and a snapshot of the tar are both here proves nothing: they may have come from
+//! different senders. Every pair in the list of images has been verified.
 
 use crate::content::Content;
 use crate::image::Layer;
@@ -16,7 +16,8 @@ use std::io::{self, BufReader, Cursor, Read as _};
 
 const RECENT_PAIRS_MAX: usize = 1024;
 
-/// Blobs with their diff ids that were verified lately. Pulls that run at once share them before any image is listed.
+/// Blobs with their diff ids that were verified lately. Pulls that run at once share them before
+/// any image is listed.
 #[derive(Debug, Default)]
 pub(crate) struct Verified(Mutex<VecDeque<(Digest, Digest)>>);
 

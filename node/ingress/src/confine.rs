@@ -14,8 +14,9 @@ const SOCKET_TYPE_MASK: u32 = 0xf;
 /// The kernel keeps eight bytes for each number up to the highest descriptor in use.
 const FILES_MAX: u64 = 1 << 17;
 
-/// No call here takes a path, starts a program, or reaches another process. `recvmsg` is absent because a process can
-/// send a descriptor to itself, and would so get a listener under a number that no rule protects.
+/// No call here takes a path, starts a program, or reaches another process. `recvmsg` is absent
+/// because a process can send a descriptor to itself, and would so get a listener under a number
+/// that no rule protects.
 const ALWAYS: &str = "
     accept4 connect getpeername getsockname getsockopt setsockopt shutdown recvfrom sendto sendmsg
     read readv write writev close
@@ -24,7 +25,8 @@ const ALWAYS: &str = "
     clock_gettime gettimeofday clock_nanosleep nanosleep restart_syscall
     rseq set_robust_list sigaltstack rt_sigaction rt_sigprocmask rt_sigreturn getpid gettid exit exit_group";
 
-/// Closes all descriptors but the standard streams and `kept`. Whoever started the daemon may have left any file open.
+/// Closes all descriptors but the standard streams and `kept`. Whoever started the daemon may have
+/// left any file open.
 ///
 /// # Safety
 /// Nothing in this process may own another descriptor.
@@ -32,14 +34,15 @@ pub(crate) unsafe fn close_inherited(kept: &[RawFd]) -> io::Result<()> {
     let names = std::fs::read_dir("/proc/self/fd")?.flatten().map(|entry| entry.file_name());
     let open: Vec<RawFd> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
     for fd in open.into_iter().filter(|fd| *fd > libc::STDERR_FILENO && !kept.contains(fd)) {
-        // SAFETY: it has no owner. That of the listing is closed already, which only makes this call fail.
+        // SAFETY: it has no owner. That of the listing is closed already, which only makes this
+        // call fail.
         unsafe { libc::close(fd) };
     }
     Ok(())
 }
 
-/// Moves the listeners above the limit on descriptors. The filter knows them by their numbers, so no connection may get
-/// one of those after the listeners are closed.
+/// Moves the listeners above the limit on descriptors. The filter knows them by their numbers, so
+/// no connection may get one of those after the listeners are closed.
 pub(crate) fn set_apart(listeners: [TcpListener; 2]) -> io::Result<[TcpListener; 2]> {
     let limit = getrlimit(Resource::RLIMIT_NOFILE)?.0.min(FILES_MAX).saturating_sub(2);
     let lowest = RawFd::try_from(limit).map_err(io::Error::other)?;
@@ -52,9 +55,11 @@ pub(crate) fn set_apart(listeners: [TcpListener; 2]) -> io::Result<[TcpListener;
     Ok([http?, https?])
 }
 
-/// Confines this process, whose working directory must be empty. It must be root, and have one thread.
+/// Confines this process, whose working directory must be empty. It must be root, and have one
+/// thread.
 pub(crate) fn confine(listeners: [RawFd; 2]) -> io::Result<()> {
-    // The daemon's unit makes its children the last choice of the OOM killer, and a flood must not cost a database.
+    // The daemon's unit makes its children the last choice of the OOM killer, and a flood must not
+    // cost a database.
     if let Err(err) = std::fs::write("/proc/self/oom_score_adj", "0") {
         tracing::debug!(%err, "failed to reset the OOM score");
     }
@@ -66,7 +71,8 @@ pub(crate) fn confine(listeners: [RawFd; 2]) -> io::Result<()> {
     sandbox.filter(filter()?).enter()
 }
 
-/// The next proxy gets the same open file, so this one must not change it, or copy it to another number.
+/// The next proxy gets the same open file, so this one must not change it, or copy it to another
+/// number.
 fn protect(shared: RawFd) -> io::Result<Filter> {
     let on_it = [is(0, shared)];
     Filter::refusing(&[

@@ -1,6 +1,8 @@
-//! The protocol between daemon, keeper and proxy, which may all be of different versions. It is frozen.
+//! The protocol between daemon, keeper and proxy, which may all be of different versions. It is
+//! frozen.
 //!
-//! A frame is `u32 LE length of the body | kind | body`. Each request gets one reply, and an unknown one gets [`FAILED`].
+//! A frame is `u32 LE length of the body | kind | body`. Each request gets one reply, and an
+//! unknown one gets [`FAILED`].
 
 use shoal_model::error::printable;
 use std::io;
@@ -18,22 +20,26 @@ pub(crate) const ROOT: &str = "proxy.root";
 pub(crate) const STATE: u8 = 1;
 /// Reply with the encoded `ProxyCounters`.
 pub(crate) const COUNTERS: u8 = 2;
-/// The body is an encoded `Survey`. Reply with the encoded `SurveyAnswer`. A proxy of 0.1.0 does not know this request.
+/// The body is an encoded `Survey`. Reply with the encoded `SurveyAnswer`. A proxy of 0.1.0 does
+/// not know this request.
 pub(crate) const SURVEY: u8 = 6;
 /// Close the listeners, and exit when the open connections have ended.
 pub(crate) const DRAIN: u8 = 3;
-/// Reply with one byte: 1 if a request is still in a task that a state has removed, and otherwise 0.
+/// Reply with one byte: 1 if a request is still in a task that a state has removed, and
+/// otherwise 0.
 pub(crate) const BUSY: u8 = 4;
 /// Reply with the encoded set of those tasks. A proxy of 0.1.0 does not know this request.
 pub(crate) const DRAINING_TASKS: u8 = 5;
-/// Reply with the encoded requests of each route and version since the last such request. A proxy of 0.1.0 does not know it.
+/// Reply with the encoded requests of each route and version since the last such request. A proxy
+/// of 0.1.0 does not know it.
 pub(crate) const TAKE_REQUESTS: u8 = 16;
 pub(crate) const DONE: u8 = 128;
 /// The body is a sentence.
 pub(crate) const FAILED: u8 = 129;
 /// The body is a port that another socket has, as `u16 LE`.
 pub(crate) const PORT_TAKEN: u8 = 130;
-/// The state is in use, but by a proxy from an earlier binary. The body is a sentence that says why.
+/// The state is in use, but by a proxy from an earlier binary. The body is a sentence that says
+/// why.
 pub(crate) const OUTDATED: u8 = 131;
 
 /// How long open connections may go on when no proxy is wanted any more.

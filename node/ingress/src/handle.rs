@@ -65,7 +65,8 @@ pub enum ProxyError {
     Stopping,
 }
 
-/// A handle to this node's proxy. It is cheap to clone, and dropping the last clone leaves the proxy running.
+/// A handle to this node's proxy. It is cheap to clone, and dropping the last clone leaves the
+/// proxy running.
 #[derive(Debug, Clone)]
 pub struct ProxyHandle {
     calls: mpsc::Sender<Call>,
@@ -81,7 +82,8 @@ enum Call {
 }
 
 impl ProxyHandle {
-    /// Starts no process. A proxy that is running already keeps its state until the first [`Self::apply`].
+    /// Starts no process. A proxy that is running already keeps its state until the first
+    /// [`Self::apply`].
     pub fn start(options: ProxyOptions) -> Self {
         let (calls, queue) = mpsc::channel(QUEUE_MAX);
         let (report, problem) = watch::channel(None);
@@ -91,11 +93,12 @@ impl ProxyHandle {
         Self { calls, problem }
     }
 
-    /// Returns when the proxy routes by `state`. Without routes, the proxy ends and its ports are free.
+    /// Returns when the proxy routes by `state`. Without routes, the proxy ends and its ports are
+    /// free.
     ///
     /// # Errors
-    /// When the first attempt fails. More follow, and [`Self::problem`] tells how they went. A failed upgrade is such a
-    /// problem, but no error if the earlier proxy has taken the state.
+    /// When the first attempt fails. More follow, and [`Self::problem`] tells how they went. A
+    /// failed upgrade is such a problem, but no error if the earlier proxy has taken the state.
     pub async fn apply(&self, state: Arc<IngressState>) -> Result<(), ProxyError> {
         match self.call(|reply| Call::Apply(state, reply)).await {
             Some(Err(ProxyError::Outdated { .. })) => Ok(()),
@@ -103,8 +106,9 @@ impl ProxyHandle {
         }
     }
 
-    /// The tasks that [`Self::apply`] has removed, and that still have a request. Web sockets and event streams don't
-    /// count. `None`: there may be such tasks, but the proxy does not name them.
+    /// The tasks that [`Self::apply`] has removed, and that still have a request. Web sockets and
+    /// event streams don't count. `None`: there may be such tasks, but the proxy does not name
+    /// them.
     pub async fn draining(&self) -> Option<BTreeSet<TaskId>> {
         self.call(Call::Draining).await.unwrap_or(Some(BTreeSet::new()))
     }
@@ -115,17 +119,20 @@ impl ProxyHandle {
         drop(self.apply(Arc::default()).await);
     }
 
-    /// The proxy's answer to the leader's survey, if one is running that knows surveys. Trust none of it.
+    /// The proxy's answer to the leader's survey, if one is running that knows surveys. Trust none
+    /// of it.
     pub async fn survey(&self, survey: Survey) -> Option<SurveyAnswer> {
         self.call(|reply| Call::Survey(survey, reply)).await.flatten()
     }
 
-    /// What the proxy has counted since it started, if one is running. It faces the internet: trust none of it.
+    /// What the proxy has counted since it started, if one is running. It faces the internet: trust
+    /// none of it.
     pub async fn counters(&self) -> Option<ProxyCounters> {
         self.call(Call::Counters).await.flatten()
     }
 
-    /// The requests since the last call, also if an earlier daemon has made that. As with the counters, trust none of it.
+    /// The requests since the last call, also if an earlier daemon has made that. As with the
+    /// counters, trust none of it.
     pub async fn take_requests(&self) -> Vec<(RequestSubject, RequestCounts)> {
         self.call(Call::TakeRequests).await.flatten().unwrap_or_default()
     }
@@ -235,8 +242,9 @@ impl Link {
         codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(answer, _)| answer)
     }
 
-    /// Only the current proxy is asked for its tasks. A proxy of 0.1.0, and one that finishes its connections after an
-    /// upgrade, say no more than that they are busy. A keeper that does not answer may have a busy proxy.
+    /// Only the current proxy is asked for its tasks. A proxy of 0.1.0, and one that finishes its
+    /// connections after an upgrade, say no more than that they are busy. A keeper that does not
+    /// answer may have a busy proxy.
     async fn draining(&mut self) -> Option<BTreeSet<TaskId>> {
         if self.connect().await == Ok(false) || self.ask(&Frame::empty(BUSY)).await.ok()? == [0] {
             return Some(BTreeSet::new());
@@ -276,7 +284,8 @@ impl Link {
         Ok(self.keeper.is_some())
     }
 
-    /// The socket is bound here, so it takes connections at once, and no second keeper is started beside a slow one.
+    /// The socket is bound here, so it takes connections at once, and no second keeper is started
+    /// beside a slow one.
     fn spawn(&self) -> io::Result<()> {
         let ProxyOptions { exe, run_root, access_log, .. } = &self.options;
         let path = run_root.join(SOCKET);
@@ -286,7 +295,8 @@ impl Link {
         let control = std::os::unix::net::UnixListener::bind(&path)?;
         fs::set_permissions(&path, Permissions::from_mode(0o600))?;
         Command::new(exe)
-            // The name is fixed, because a program called `dockerd` runs the daemon whatever its arguments say.
+            // The name is fixed, because a program called `dockerd` runs the daemon whatever its
+            // arguments say.
             .arg0("shoal")
             .args(["proxy-keeper", "--run-root"])
             .arg(run_root)

@@ -1,7 +1,7 @@
 //! `shoal proxy-keeper`: keeps a proxy running, with or without a daemon.
 //!
-//! A keeper stays through upgrades, so it understands nothing that may change: a state is only bytes. It runs proxies
-//! from the binary of the daemon that has sent the last state.
+//! A keeper stays through upgrades, so it understands nothing that may change: a state is only
+//! bytes. It runs proxies from the binary of the daemon that has sent the last state.
 
 use crate::frame::{BUSY, DONE, DRAIN, Frame, LOG, PORT_TAKEN, ROOT, SOCKET, STATE, STOP_TIMEOUT};
 use crate::orphans::{self, Orphan};
@@ -175,12 +175,14 @@ impl Keeper {
             }
         }
         let reply = self.upkeep.apply(Setup { binary: binary.clone(), state: state.into() }).await;
-        // Even if no proxy has started: the daemon then acknowledges states, which an orphan would not follow.
+        // Even if no proxy has started: the daemon then acknowledges states, which an orphan would
+        // not follow.
         self.dismiss_orphans();
         reply
     }
 
-    /// Takes both ports or none. Those of a dead keeper's proxy are taken over, so that no connection is refused.
+    /// Takes both ports or none. Those of a dead keeper's proxy are taken over, so that no
+    /// connection is refused.
     fn listen(&mut self) -> Result<Vec<TcpListener>, (u16, io::Error)> {
         if let Some(listeners) = self.orphans.iter().find_map(Orphan::listeners) {
             return Ok(listeners);

@@ -4,20 +4,21 @@
 //! daemon ──proxy.sock──► shoal proxy-keeper ──socket pair──► shoal proxy ◄── ports 80 and 443
 //! ```
 //!
-//! `shoal proxy-keeper` runs as root and outlives the daemon. It holds the listeners and the last state, starts the
-//! proxy again after a crash and for an upgrade, and writes the proxy's logs.
+//! `shoal proxy-keeper` runs as root and outlives the daemon. It holds the listeners and the last
+//! state, starts the proxy again after a crash and for an upgrade, and writes the proxy's logs.
 //!
 //! # Modules
 //!
-//! * `handle` is the daemon's side, `keeper` is the process in the middle, and `proxy` is the process that serves
-//!   visitors.
-//! * `frame` is the protocol between the three. It is frozen, because they may all be of different versions.
+//! * `handle` is the daemon's side, `keeper` is the process in the middle, and `proxy` is the
+//!   process that serves visitors.
+//! * `frame` is the protocol between the three. It is frozen, because they may all be of different
+//!   versions.
 //! * `confine` builds the proxy's sandbox.
 //!
 //! # Invariants
 //!
-//! * The process that runs as root never reads from the network, and never decodes a state. The proxy does both,
-//!   without any privilege.
+//! * The process that runs as root never reads from the network, and never decodes a state. The
+//!   proxy does both, without any privilege.
 //! * The private keys of sites are written to no disk, apart from the managers' Raft data.
 
 mod confine;

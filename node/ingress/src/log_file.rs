@@ -1,4 +1,5 @@
-//! Logs of bounded size. A proxy gets a pipe and never the file, so it can't fill the disk or change what it has written.
+//! Logs of bounded size. A proxy gets a pipe and never the file, so it can't fill the disk or
+//! change what it has written.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, PipeWriter, Read as _, Write as _};

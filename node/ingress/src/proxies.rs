@@ -15,9 +15,11 @@ use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// A proxy that is silent for this long is hung, not busy. It is killed, since it would route to tasks that are gone.
+/// A proxy that is silent for this long is hung, not busy. It is killed, since it would route to
+/// tasks that are gone.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// A web socket keeps a replaced proxy for as long as it likes. Beyond this number, the oldest proxy is killed.
+/// A web socket keeps a replaced proxy for as long as it likes. Beyond this number, the oldest
+/// proxy is killed.
 const DRAINING_MAX: usize = 4;
 
 /// What a proxy is started with.
@@ -54,7 +56,8 @@ impl Proxies {
         self.current.is_some()
     }
 
-    /// Starts a proxy. The previous one accepts connections until the new one does, and stays if that fails.
+    /// Starts a proxy. The previous one accepts connections until the new one does, and stays if
+    /// that fails.
     pub(crate) async fn start(
         &mut self,
         launch: &Launch,
@@ -79,7 +82,8 @@ impl Proxies {
         }
     }
 
-    /// The open connections of earlier proxies must follow the tasks too. A proxy that can't is killed.
+    /// The open connections of earlier proxies must follow the tasks too. A proxy that can't is
+    /// killed.
     pub(crate) async fn tell_draining(&mut self, state: &Frame) {
         for process in &mut self.draining {
             let reply = process.ask(state).await;

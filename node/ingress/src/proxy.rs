@@ -1,4 +1,5 @@
-//! `shoal proxy`: gives up every privilege, and then serves its listeners by the states that the keeper sends.
+//! `shoal proxy`: gives up every privilege, and then serves its listeners by the states that the
+//! keeper sends.
 
 use crate::confine::{close_inherited, confine, set_apart};
 use crate::frame::{
@@ -62,7 +63,8 @@ pub unsafe fn proxy_main(listeners: [RawFd; 2]) -> io::Result<()> {
     ended
 }
 
-/// Connections and requests each take a descriptor. Without spare ones, the proxy could not keep its share for others.
+/// Connections and requests each take a descriptor. Without spare ones, the proxy could not keep
+/// its share for others.
 fn limits(files_max: u64) -> Limits {
     let usual = Limits::default();
     let half = usize::try_from(files_max / 2).unwrap_or(usize::MAX);

@@ -1,4 +1,5 @@
-//! Chooses the binary and the state of the proxy: the newest that work, and otherwise the last that did.
+//! Chooses the binary and the state of the proxy: the newest that work, and otherwise the last that
+//! did.
 
 use crate::frame::{DONE, Frame, OUTDATED};
 use crate::proxies::{Launch, Proxies, is_same_file};
@@ -8,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A binary that hangs at its start delays a state, so one that has failed is left alone while an earlier one will do.
+/// A binary that hangs at its start delays a state, so one that has failed is left alone while an
+/// earlier one will do.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(300);
 
 /// What a proxy runs, and routes by.
@@ -24,7 +26,8 @@ pub(crate) struct Upkeep {
     wanted: Option<Setup>,
     /// The last setup that a proxy has taken.
     good: Option<Setup>,
-    /// No proxy has taken the wanted state. The next one is tried on a new process, because it may be fatal too.
+    /// No proxy has taken the wanted state. The next one is tried on a new process, because it may
+    /// be fatal too.
     is_behind: bool,
     failed_start: Option<FailedStart>,
 }
@@ -135,8 +138,9 @@ mod tests {
     use super::*;
     use crate::frame::{COUNTERS, FAILED, STATE};
 
-    /// A proxy is run as `BINARY proxy` in its root, so with a shell as the binary it is this script. It dies of the
-    /// state `x`, refuses `r`, and answers with its state and its process id.
+    /// A proxy is run as `BINARY proxy` in its root, so with a shell as the binary it is this
+    /// script. It dies of the state `x`, refuses `r`, and answers with its state and its process
+    /// id.
     const SCRIPT: &str = include_str!("stand_in_proxy.sh");
 
     #[tokio::test]

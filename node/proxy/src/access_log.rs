@@ -26,7 +26,8 @@ pub(crate) struct Line {
     pub(crate) user: Option<String>,
 }
 
-/// Writes its line when it is dropped. A request never waits for the log: a line that finds it full is lost.
+/// Writes its line when it is dropped. A request never waits for the log: a line that finds it full
+/// is lost.
 pub(crate) struct Entry {
     pub(crate) line: Line,
     started: Instant,

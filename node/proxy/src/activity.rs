@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many more requests a client may cancel than it lets be answered. A browser that leaves a page cancels all its
-/// streams at once.
+/// How many more requests a client may cancel than it lets be answered. A browser that leaves a
+/// page cancels all its streams at once.
 const CANCELLATIONS: u64 = 500;
-/// Of how many refused uploads of HTTP/2 the rest is read at a time. They hold no place among the open requests.
+/// Of how many refused uploads of HTTP/2 the rest is read at a time. They hold no place among the
+/// open requests.
 const DISCARDING_MAX: u64 = 16;
 
 pub(crate) struct Activity {
@@ -25,7 +26,8 @@ pub(crate) struct Activity {
     has_unread_body: AtomicBool,
     /// The connection has left HTTP for another protocol.
     is_tunnel: AtomicBool,
-    /// The latest answer has neither a length nor chunks, so only the end of the connection tells where it ends.
+    /// The latest answer has neither a length nor chunks, so only the end of the connection tells
+    /// where it ends.
     answer_ends_by_closing: AtomicBool,
 }
 
@@ -54,7 +56,8 @@ impl Activity {
         self.has_unread_body.load(Relaxed)
     }
 
-    /// Whether the rest of one more upload may be read. If so, [`Self::end_discarding`] must follow.
+    /// Whether the rest of one more upload may be read. If so, [`Self::end_discarding`] must
+    /// follow.
     pub(crate) fn begin_discarding(&self) -> bool {
         let is_allowed = self.discarding.fetch_add(1, Relaxed) < DISCARDING_MAX;
         if !is_allowed {
@@ -79,7 +82,8 @@ impl Activity {
         self.answer_ends_by_closing.load(Relaxed)
     }
 
-    /// The number of requests so far, if the next bytes of HTTP/1 can only belong to the head of another.
+    /// The number of requests so far, if the next bytes of HTTP/1 can only belong to the head of
+    /// another.
     pub(crate) fn awaits_head(&self) -> Option<u64> {
         let is_between = self.is_idle() && !self.has_unread_body() && !self.is_tunnel.load(Relaxed);
         is_between.then(|| self.begun.load(Relaxed))
@@ -111,7 +115,8 @@ impl Activity {
         self.last_move() + silence_max
     }
 
-    /// Whether the client starts requests only to cancel them, which costs it nothing and the backends much.
+    /// Whether the client starts requests only to cancel them, which costs it nothing and the
+    /// backends much.
     pub(crate) fn is_abusive(&self) -> bool {
         self.cancelled.load(Relaxed) > CANCELLATIONS + self.begun.load(Relaxed) / 2
     }

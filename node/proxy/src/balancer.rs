@@ -1,9 +1,11 @@
-//! Tells a load balancer from a person who tries the path for load balancers: a load balancer keeps asking. Pure.
+//! Tells a load balancer from a person who tries the path for load balancers: a load balancer keeps
+//! asking. Pure.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Checks that follow each other more closely count as one round, since a load balancer may check from several machines.
+/// Checks that follow each other more closely count as one round, since a load balancer may check
+/// from several machines.
 const ROUND: Duration = Duration::from_millis(900);
 const ROUNDS_MIN: u32 = 3;
 /// No load balancer pauses for longer.
@@ -39,7 +41,8 @@ impl Balancer {
 }
 
 impl Series {
-    /// Once there is a rhythm, a pause ends the series if it is longer than all of the series so far.
+    /// Once there is a rhythm, a pause ends the series if it is longer than all of the series so
+    /// far.
     fn lasts(&self, now: Instant) -> bool {
         let length = self.last_round_at.saturating_duration_since(self.began_at);
         let pause_max = if self.rounds < ROUNDS_MIN { PAUSE_MAX } else { length.min(PAUSE_MAX) };

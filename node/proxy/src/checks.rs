@@ -1,8 +1,9 @@
-//! Finds the routes that have no task which answers, also while no visitor comes. No request is steered by that.
+//! Finds the routes that have no task which answers, also while no visitor comes. No request is
+//! steered by that.
 //!
-//! A program that serves visitors is not checked at all. An idle one gets a connection without a request, which leaves no line
-//! in its log: a server that is alive closes it, and one that hangs does not. Only if that fails, or if the requests of
-//! visitors get no answer, a [probe] follows.
+//! A program that serves visitors is not checked at all. An idle one gets a connection without a
+//! request, which leaves no line in its log: a server that is alive closes it, and one that hangs
+//! does not. Only if that fails, or if the requests of visitors get no answer, a [probe] follows.
 
 use crate::exchange::is_local;
 use crate::probe::{self, Failure};
@@ -129,7 +130,8 @@ async fn is_alive(task: &Task, route: &Route) -> io::Result<bool> {
     if unanswered_since.is_none_or(|since| since.elapsed() < PATIENCE) {
         let stream = timeout(REACTION_TIMEOUT, TcpStream::connect(task.socket(port))).await??;
         let has_reacted = match &route.options.task_tls {
-            // A server of TLS logs a connection that ends before the handshake. One that fails it serves nobody.
+            // A server of TLS logs a connection that ends before the handshake. One that fails it
+            // serves nobody.
             Some(tls) => {
                 matches!(reaction(tls.secure(stream, probe::is_http2(route))).await, Some(Ok(_)))
             }
@@ -202,7 +204,8 @@ mod tests {
         outages(table).first().map(|outage| (outage.is_refused, outage.has_answered))
     }
 
-    /// Takes one connection, reads until it is half closed or has sent something, and closes it after `answer`.
+    /// Takes one connection, reads until it is half closed or has sent something, and closes it
+    /// after `answer`.
     async fn serve_one(listener: &TcpListener, answer: &str) -> String {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut bytes = [0; 1_024];

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// For how long the rest of an upload of HTTP/2 is read. The client has long had the response by then.
+/// For how long the rest of an upload of HTTP/2 is read. The client has long had the response by
+/// then.
 const DISCARD: Duration = Duration::from_secs(5);
 
-/// hyper resets a stream of HTTP/2 whose body is dropped, right behind the response. That is allowed, but curl and
-/// others then report an error in place of the status. So the reset is put off, and most clients stop by themselves.
+/// hyper resets a stream of HTTP/2 whose body is dropped, right behind the response. That is
+/// allowed, but curl and others then report an error in place of the status. So the reset is put
+/// off, and most clients stop by themselves.
 pub(crate) struct ClientBody {
     /// It is taken only by `drop`.
     body: Option<Incoming>,

@@ -1,6 +1,7 @@
 //! Compresses responses as they flow.
 //!
-//! *Invariant:* whenever the task pauses, the client gets all that the task has sent. Nothing waits in an encoder.
+//! *Invariant:* whenever the task pauses, the client gets all that the task has sent. Nothing waits
+//! in an encoder.
 
 use crate::headers::{self, has_item, items, text};
 use bytes::Bytes;
@@ -67,7 +68,8 @@ impl Acceptance {
         }
     }
 
-    /// Changes the head of a task's response, and returns the encoder for its body. `length` is that body's, if it is known.
+    /// Changes the head of a task's response, and returns the encoder for its body. `length` is
+    /// that body's, if it is known.
     pub(crate) fn begin<B>(
         self,
         rules: &Compression,
@@ -131,7 +133,8 @@ fn is_compressible(rules: &Compression, response: &HeaderMap) -> bool {
         && !headers::is_endless(response)
 }
 
-/// A strong tag promises the same bytes, and a client would resume a download with parts of another encoding.
+/// A strong tag promises the same bytes, and a client would resume a download with parts of another
+/// encoding.
 fn weaken_tag(response: &mut HeaderMap) {
     let tag = response.get(header::ETAG).map(|tag| String::from_utf8_lossy(tag.as_bytes()));
     if let Some(weak) = tag.filter(|tag| !tag.starts_with("W/")).map(|tag| format!("W/{tag}")) {

@@ -1,6 +1,8 @@
-//! Tells browsers which pages of other origins may use a route (the Fetch standard, section 3.3). Pure.
+//! Tells browsers which pages of other origins may use a route (the Fetch standard, section 3.3).
+//! Pure.
 //!
-//! *Invariant:* the origin `*` is never answered with the asker's own, so it never lets a page send credentials.
+//! *Invariant:* the origin `*` is never answered with the asker's own, so it never lets a page send
+//! credentials.
 
 use crate::headers::{self, text};
 use crate::reply::Content;
@@ -39,7 +41,8 @@ impl CorsRules {
         })
     }
 
-    /// The answer to a preflight, if the request is one and this is its stage. [`Self::mark`] completes it.
+    /// The answer to a preflight, if the request is one and this is its stage. [`Self::mark`]
+    /// completes it.
     pub(crate) fn preflight(&self, stage: Stage, head: &Parts) -> Option<Response<Content>> {
         let is_due = stage == self.source.stage && head.method == Method::OPTIONS;
         head.headers.get(header::ORIGIN).filter(|_| is_due)?;

@@ -1,8 +1,9 @@
 //! Ends the connections to tasks whose machine has died.
 //!
-//! The kernel can't do that in time for an upload or a stream, because its timeout does not tell a dead machine from a program
-//! that is slow to read. So a connection is cut only if two things agree: the node is [silent](Silence), and its kernel does
-//! not answer a new connection to the task either.
+//! The kernel can't do that in time for an upload or a stream, because its timeout does not tell a
+//! dead machine from a program that is slow to read. So a connection is cut only if two things
+//! agree: the node is [silent](Silence), and its kernel does not answer a new connection to the
+//! task either.
 
 use crate::exchange::is_unreachable;
 use crate::limits::Limits;
@@ -98,7 +99,8 @@ async fn cut_when_dead(task: Weak<Task>, patience: Duration) {
     }
 }
 
-/// Returns when the other machine has accepted or refused a connection, or if this machine can't try.
+/// Returns when the other machine has accepted or refused a connection, or if this machine can't
+/// try.
 async fn answer_of(address: SocketAddr) {
     while TcpStream::connect(address).await.is_err_and(|error| is_unreachable(&error)) {
         sleep(PAUSE).await;

@@ -1,7 +1,7 @@
 //! Decides whether a page was served, once its body has come.
 //!
-//! A program may send its status at once, and then hang on a lock or a database. The visitor has no page then, and neither
-//! the route nor the version may count one.
+//! A program may send its status at once, and then hang on a lock or a database. The visitor has no
+//! page then, and neither the route nor the version may count one.
 
 use crate::link::BUFFER_BYTES;
 use crate::meter::Attempt;
@@ -42,8 +42,9 @@ impl Delivery {
 
     /// Notes what the task's body has given. `is_whole`: no more is to come.
     ///
-    /// A large body counts after its first part. It is a download, and its pace is that of the client. A streamed page
-    /// counts as soon as it is seen to be one, since its visitor is reading it meanwhile.
+    /// A large body counts after its first part. It is a download, and its pace is that of the
+    /// client. A streamed page counts as soon as it is seen to be one, since its visitor is reading
+    /// it meanwhile.
     pub(crate) fn note(&mut self, polled: &Poll<Option<io::Result<Frame<Bytes>>>>, is_whole: bool) {
         let Some((visit, _)) = &mut self.uncounted else { return };
         self.awaits_task = polled.is_pending();
@@ -73,7 +74,8 @@ impl Delivery {
 }
 
 impl Drop for Delivery {
-    /// A client that leaves while it waits for the task has had no answer. Any other is no fault of the task.
+    /// A client that leaves while it waits for the task has had no answer. Any other is no fault of
+    /// the task.
     fn drop(&mut self) {
         if !self.awaits_task {
             self.count(self.status);

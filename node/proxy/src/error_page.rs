@@ -1,7 +1,7 @@
 //! Gives a failed response the body of a page: a config, or the answer of another service.
 //!
-//! The response has been counted before, so a page hides no failure from the leader. If there is no page, the response
-//! stays as it is.
+//! The response has been counted before, so a page hides no failure from the leader. If there is no
+//! page, the response stays as it is.
 
 use crate::exchange::Exchange;
 use crate::headers::{self, Client, is_in};
@@ -35,7 +35,8 @@ const KEPT_HEADERS: [&str; 8] = [
     "www-authenticate",
 ];
 
-/// All that the service of the pages learns of a request. It gets no credentials, and nothing that a login would set.
+/// All that the service of the pages learns of a request. It gets no credentials, and nothing that
+/// a login would set.
 const PASSED_HEADERS: [&str; 11] = [
     "accept",
     "accept-encoding",
@@ -56,7 +57,8 @@ pub(crate) struct Pages {
     html: Option<Bytes>,
     service: Option<Arc<Service>>,
     allow: Vec<IpNet>,
-    /// The route answers with its page for a service that is scaled to zero, which is the better one.
+    /// The route answers with its page for a service that is scaled to zero, which is the better
+    /// one.
     shows_stopped_page: bool,
 }
 
@@ -100,7 +102,8 @@ impl Pages {
         }))
     }
 
-    /// Whether a response gets the page. `is_admitted` says that its request has passed the route's logins.
+    /// Whether a response gets the page. `is_admitted` says that its request has passed the route's
+    /// logins.
     pub(crate) fn cover(&self, status: StatusCode, is_admitted: bool) -> bool {
         // A client that is being limited must not keep the service of the pages busy instead.
         let is_limited = status == StatusCode::TOO_MANY_REQUESTS;

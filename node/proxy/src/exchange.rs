@@ -1,4 +1,5 @@
-//! Gets one request to some task of a service: choosing, holding, and repeating what is safe to repeat.
+//! Gets one request to some task of a service: choosing, holding, and repeating what is safe to
+//! repeat.
 
 use crate::headers::is_page;
 use crate::limits::Limits;
@@ -23,10 +24,12 @@ use tokio::time::{Instant, timeout};
 const SENDINGS_MAX: u32 = 3;
 /// Between two rounds over all tasks.
 const PAUSE: Duration = Duration::from_millis(250);
-/// A machine that does not acknowledge a request for so long is taken for dead, if the request can be repeated.
+/// A machine that does not acknowledge a request for so long is taken for dead, if the request can
+/// be repeated.
 const HASTE: Duration = Duration::from_secs(3);
 const AVOID_REFUSING: Duration = Duration::from_secs(1);
-/// Each new attempt delays some requests, so this is about as long as the managers need to notice a dead node.
+/// Each new attempt delays some requests, so this is about as long as the managers need to notice a
+/// dead node.
 const AVOID_SILENT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Exchange<'a> {
@@ -120,8 +123,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Counts an answer, and keeps requests away for a moment from a task that is still starting. Returns whether that is so,
-    /// and another task can answer instead.
+    /// Counts an answer, and keeps requests away for a moment from a task that is still starting.
+    /// Returns whether that is so, and another task can answer instead.
     fn note_answer(
         &self,
         lease: &mut Lease,
@@ -146,7 +149,8 @@ impl Exchange<'_> {
         self.target.service.tasks().iter().any(|other| !other.is_avoided(port))
     }
 
-    /// Finds a connection to a task, and says whether it has been used before. Waits while there is none.
+    /// Finds a connection to a task, and says whether it has been used before. Waits while there is
+    /// none.
     async fn reach(
         &mut self,
         tried: &mut Vec<Arc<Task>>,
@@ -272,7 +276,8 @@ pub(crate) fn is_unreachable(error: &io::Error) -> bool {
     matches!(error.kind(), TimedOut | HostUnreachable | NetworkUnreachable)
 }
 
-/// Whether this machine lacks a port, a descriptor or memory. The task's idle connections are then all the more needed.
+/// Whether this machine lacks a port, a descriptor or memory. The task's idle connections are then
+/// all the more needed.
 pub(crate) fn is_local(error: &io::Error) -> bool {
     use ErrorKind::{ConnectionRefused, ConnectionReset};
     !is_unreachable(error) && !matches!(error.kind(), ConnectionRefused | ConnectionReset)

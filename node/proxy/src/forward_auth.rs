@@ -12,8 +12,8 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
 
-/// `None` admits the request, which then has the authority's headers. Otherwise the response is the client's.
-/// `cookies` gets those that the authority sets while it admits.
+/// `None` admits the request, which then has the authority's headers. Otherwise the response is the
+/// client's. `cookies` gets those that the authority sets while it admits.
 pub(crate) async fn ask(
     authority: &Authority,
     present_target: &(dyn Fn() -> Option<Target> + Sync),
@@ -38,7 +38,8 @@ pub(crate) async fn ask(
     });
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::EXPECT);
-    // An authority has rules by host. Another spelling, or a port that the client made up, must not miss them.
+    // An authority has rules by host. Another spelling, or a port that the client made up, must not
+    // miss them.
     let host = head.headers.get(header::HOST).and_then(|host| host_name(host.to_str().ok()?));
     headers.insert(headers::HOST, text(host.ok_or(StatusCode::BAD_REQUEST)?.into_owned()));
     let is_secure = headers.get(headers::PROTO).is_some_and(|scheme| scheme == "https");
@@ -73,7 +74,8 @@ pub(crate) async fn ask(
     Ok(None)
 }
 
-/// Adds the authority's cookies to a response. The task's come last, so that its logout wins over a renewal.
+/// Adds the authority's cookies to a response. The task's come last, so that its logout wins over a
+/// renewal.
 pub(crate) fn pass_cookies(mut cookies: Vec<HeaderValue>, headers: &mut HeaderMap) {
     if cookies.is_empty() {
         return;

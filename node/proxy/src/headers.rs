@@ -1,7 +1,7 @@
 //! Which headers pass, and which the proxy sets. Pure.
 //!
-//! *Invariant:* all that a client may not say is removed before anything is set, so that naming a header in
-//! `Connection` can't remove one of ours.
+//! *Invariant:* all that a client may not say is removed before anything is set, so that naming a
+//! header in `Connection` can't remove one of ours.
 
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -34,7 +34,8 @@ pub(crate) fn media_type(headers: &HeaderMap) -> &str {
     value.and_then(|value| value.split(';').next()).unwrap_or_default().trim()
 }
 
-/// Whether the response is a stream of events or of pictures. It never ends by itself, and its client asks again.
+/// Whether the response is a stream of events or of pictures. It never ends by itself, and its
+/// client asks again.
 pub(crate) fn is_endless(headers: &HeaderMap) -> bool {
     let media_type = media_type(headers);
     ["text/event-stream", "multipart/x-mixed-replace"]
@@ -42,7 +43,8 @@ pub(crate) fn is_endless(headers: &HeaderMap) -> bool {
         .any(|endless| media_type.eq_ignore_ascii_case(endless))
 }
 
-/// Whether an answer is of use only as a whole. Any other body may be a stream, which is free to pause for as long as it likes.
+/// Whether an answer is of use only as a whole. Any other body may be a stream, which is free to
+/// pause for as long as it likes.
 pub(crate) fn is_page(response: &hyper::Response<impl hyper::body::Body>) -> bool {
     let body = response.body();
     response.status().is_success()
@@ -58,7 +60,8 @@ pub(crate) fn vary(headers: &mut HeaderMap, name: &'static str) {
     }
 }
 
-/// For a response to which the proxy has added cookies. They may hold a session, which a shared cache would give to the next visitor.
+/// For a response to which the proxy has added cookies. They may hold a session, which a shared
+/// cache would give to the next visitor.
 pub(crate) fn make_private(headers: &mut HeaderMap) {
     let is_for_shared_caches = |directive: &[u8]| {
         let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();
@@ -125,8 +128,8 @@ pub(crate) fn remove_if(headers: &mut HeaderMap, unwanted: impl Fn(&HeaderName) 
     }
 }
 
-/// Whether a client must be kept from sending a header that a login sets. Its own credentials are no forgery, and the
-/// proxy sets the other exceptions itself.
+/// Whether a client must be kept from sending a header that a login sets. Its own credentials are
+/// no forgery, and the proxy sets the other exceptions itself.
 pub(crate) fn is_forgeable(name: &HeaderName) -> bool {
     !is_claim(name.as_str())
         && ![header::AUTHORIZATION, header::COOKIE, header::HOST].contains(name)
@@ -158,7 +161,8 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     remove_if(headers, is_hop_by_hop);
 }
 
-/// Leaves a response at most one length, and none if it can have no body. Clients of HTTP/2 refuse all else.
+/// Leaves a response at most one length, and none if it can have no body. Clients of HTTP/2 refuse
+/// all else.
 pub(crate) fn settle_length(headers: &mut HeaderMap, status: StatusCode) {
     if matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
         headers.remove(header::CONTENT_LENGTH);
@@ -197,7 +201,8 @@ pub(crate) fn is_in(networks: &[IpNet], address: IpAddr) -> bool {
     networks.iter().any(|network| network.contains(&address))
 }
 
-/// A header's value from text that the proxy has made. It is empty if the text has control characters.
+/// A header's value from text that the proxy has made. It is empty if the text has control
+/// characters.
 pub(crate) fn text(text: String) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
 }
@@ -223,7 +228,8 @@ pub(crate) fn client(headers: &HeaderMap, peer: &Peer, trusted: &[IpNet]) -> Cli
     client
 }
 
-/// Turns the headers of a client's request into those for a backend. `host` is what the route was chosen by.
+/// Turns the headers of a client's request into those for a backend. `host` is what the route was
+/// chosen by.
 pub fn forward(
     headers: &mut HeaderMap,
     host: &HeaderValue,
@@ -233,8 +239,8 @@ pub fn forward(
     let client = client(headers, peer, trusted);
     let wants_trailers = has_item(headers, header::TE, "trailers");
     strip_hop_by_hop(headers);
-    // `Proxy` becomes `HTTP_PROXY` in CGI. Even a trusted proxy passes on claims that it does not know.
-    // `Trailer` announces what is dropped.
+    // `Proxy` becomes `HTTP_PROXY` in CGI. Even a trusted proxy passes on claims that it does not
+    // know. `Trailer` announces what is dropped.
     remove_if(headers, |name| {
         is_claim(name.as_str()) || name == "proxy" || name == header::TRAILER
     });

@@ -1,4 +1,5 @@
-//! The bytes of a client that speaks HTTP/1: what happens before hyper reads them, and after hyper is done.
+//! The bytes of a client that speaks HTTP/1: what happens before hyper reads them, and after hyper
+//! is done.
 
 use crate::activity::Activity;
 use crate::client_stream::ClientStream;
@@ -14,7 +15,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// Escapes targets, and closes in such a way that the client gets the last response and knows whether it is whole.
+/// Escapes targets, and closes in such a way that the client gets the last response and knows
+/// whether it is whole.
 pub(crate) struct Http1Stream {
     stream: Box<dyn ClientStream>,
     activity: Arc<Activity>,
@@ -48,9 +50,10 @@ impl Http1Stream {
         }
     }
 
-    /// A client of HTTP/1.0 takes an orderly close for the end of an answer without a length. If that answer breaks
-    /// off, only a reset keeps the client from showing or caching the part as the whole (RFC 9112, section 8).
-    /// The option is set before the first byte, so that it also holds if this process is killed.
+    /// A client of HTTP/1.0 takes an orderly close for the end of an answer without a length. If
+    /// that answer breaks off, only a reset keeps the client from showing or caching the part as
+    /// the whole (RFC 9112, section 8). The option is set before the first byte, so that it also
+    /// holds if this process is killed.
     fn set_ends_with_reset(&mut self, ends_with_reset: bool) -> io::Result<()> {
         if std::mem::replace(&mut self.ends_with_reset, ends_with_reset) == ends_with_reset {
             return Ok(());
@@ -58,7 +61,8 @@ impl Http1Stream {
         SockRef::from(self.stream.socket()).set_linger(ends_with_reset.then_some(Duration::ZERO))
     }
 
-    /// A piece is taken for the start of a request only while hyper is known to wait for a head, so no body is changed.
+    /// A piece is taken for the start of a request only while hyper is known to wait for a head, so
+    /// no body is changed.
     fn escape(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
         match self.activity.awaits_head() {
             Some(begun) if self.head_after != Some(begun) => {
@@ -76,8 +80,9 @@ impl Http1Stream {
         is_in_head || self.activity.has_unread_body()
     }
 
-    /// The kernel answers unread bytes with a reset, and the client then loses the response (RFC 9112, section 9.6).
-    /// Many clients read it only when they have sent all. The connection's limit on silence holds meanwhile.
+    /// The kernel answers unread bytes with a reset, and the client then loses the response (RFC
+    /// 9112, section 9.6). Many clients read it only when they have sent all. The connection's
+    /// limit on silence holds meanwhile.
     fn poll_discard(&mut self, context: &mut Context<'_>, until: Instant) -> Poll<io::Result<()>> {
         let mut scrap = [MaybeUninit::uninit(); 16 * 1024];
         while Instant::now() < until {
@@ -131,7 +136,8 @@ impl AsyncWrite for Http1Stream {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // hyper shuts down only after an answer that is whole. After any other, it drops the stream.
+        // hyper shuts down only after an answer that is whole. After any other, it drops the
+        // stream.
         this.set_ends_with_reset(false)?;
         if this.lingers_until.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(context))?;

@@ -1,28 +1,32 @@
-//! The data path of an ingress node: it accepts TLS, HTTP/1.1 and HTTP/2 from visitors, and forwards their requests to
-//! the tasks of services.
+//! The data path of an ingress node: it accepts TLS, HTTP/1.1 and HTTP/2 from visitors, and
+//! forwards their requests to the tasks of services.
 //!
-//! The proxy is built on hyper and rustls. It is given listeners and an [`IngressState`]. docs/reference/proxy.md has
-//! its rules.
+//! The proxy is built on hyper and rustls. It is given listeners and an [`IngressState`].
+//! docs/reference/proxy.md has its rules.
 //!
 //! # Modules
 //!
-//! * `listener` serves a connection from `accept` to its end, and `request` takes one request through its route and
-//!   guards.
-//! * [`path`] normalizes the path, [`router`] finds the route, [`headers`] rewrites the headers, and
-//!   [`preamble::parse`] reads the PROXY protocol. All four are pure.
-//! * `http1_stream` stands between a client of HTTP/1 and hyper. It has [`request_line`] escape what hyper would
-//!   refuse in a target, and reads the rest of a refused upload before it closes. `client_body` does that for HTTP/2.
+//! * `listener` serves a connection from `accept` to its end, and `request` takes one request
+//!   through its route and guards.
+//! * [`path`] normalizes the path, [`router`] finds the route, [`headers`] rewrites the headers,
+//!   and [`preamble::parse`] reads the PROXY protocol. All four are pure.
+//! * `http1_stream` stands between a client of HTTP/1 and hyper. It has [`request_line`] escape
+//!   what hyper would refuse in a target, and reads the rest of a refused upload before it closes.
+//!   `client_body` does that for HTTP/2.
 //! * `service` chooses a task, and `locality` says when one on this node is preferred.
 //! * `exchange` sends the task the request, and repeats a request where that is safe.
-//! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about that for one task.
+//! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about
+//!   that for one task.
 //! * `dead_machines` ends the connections to tasks whose machine has died.
 //! * `tally` counts the requests of each route by the version that got them.
-//! * `readiness` tells load balancers whether this node is in service, and `balancer` notices that there is one.
-//! * `options` joins what a route may do besides: `request_headers`, `cors`, `rate_limit`, `compression`, `error_page`
-//!   and `task_tls`.
+//! * `readiness` tells load balancers whether this node is in service, and `balancer` notices that
+//!   there is one.
+//! * `options` joins what a route may do besides: `request_headers`, `cors`, `rate_limit`,
+//!   `compression`, `error_page` and `task_tls`.
 //! * `limits` has all bounds.
-//! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends the proxy's own.
-//!   `visit` decides whether a request has failed for its route, and `delivery` waits with that for the body of a page.
+//! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends
+//!   the proxy's own. `visit` decides whether a request has failed for its route, and `delivery`
+//!   waits with that for the body of a page.
 //!
 //! # What it never does
 //!
@@ -30,7 +34,8 @@
 //!
 //! # Invariants
 //!
-//! * Every request is parsed and then written anew, so the proxy and the task can't disagree on where it ends.
+//! * Every request is parsed and then written anew, so the proxy and the task can't disagree on
+//!   where it ends.
 //! * A task gets the same normalized path that chose the route.
 //! * A new state closes no client's connection.
 
@@ -121,14 +126,16 @@ pub struct Applied {
 pub struct Proxy {
     shared: Arc<Shared>,
     certificates: Arc<tls::Certificates>,
-    /// The tasks that states have removed, while they may have requests. The lock also keeps two calls of `apply` apart.
+    /// The tasks that states have removed, while they may have requests. The lock also keeps two
+    /// calls of `apply` apart.
     removed: Arc<Mutex<Vec<Arc<task::Task>>>>,
     surveys: Arc<Mutex<survey::Surveys>>,
     dead_machines: Arc<Mutex<dead_machines::Checks>>,
 }
 
 impl Proxy {
-    /// A proxy without routes. `log` gets the lines of the access log, without a line's end, unless it is full.
+    /// A proxy without routes. `log` gets the lines of the access log, without a line's end, unless
+    /// it is full.
     pub fn new(limits: Limits, log: Option<SyncSender<String>>) -> Self {
         let shared = Shared {
             table: Default::default(),
@@ -173,15 +180,16 @@ impl Proxy {
         Applied { problems }
     }
 
-    /// The tasks that a state has removed, and that still have a request. Web sockets and event streams don't count.
+    /// The tasks that a state has removed, and that still have a request. Web sockets and event
+    /// streams don't count.
     pub fn draining(&self) -> BTreeSet<TaskId> {
         let mut removed = self.removed.lock();
         removed.retain(|task| task.is_awaited());
         removed.iter().map(|task| task.id).collect()
     }
 
-    /// Serves `listener` on the current runtime, until [`Self::stop`]. The listener is then closed and not shut down, so
-    /// another process can go on with it.
+    /// Serves `listener` on the current runtime, until [`Self::stop`]. The listener is then closed
+    /// and not shut down, so another process can go on with it.
     ///
     /// # Panics
     /// Outside of a runtime, or if the kernel gives no random numbers.
@@ -199,7 +207,8 @@ impl Proxy {
         )));
     }
 
-    /// Returns what was counted since the last survey, counts what this one names, and begins its probes.
+    /// Returns what was counted since the last survey, counts what this one names, and begins its
+    /// probes.
     ///
     /// # Panics
     /// Outside of a runtime.
@@ -207,13 +216,14 @@ impl Proxy {
         self.surveys.lock().answer(&self.shared.table(), survey)
     }
 
-    /// Checks on the current runtime whether the tasks of routes answer, until [`Self::stop`]. [`Self::counters`] has the result.
+    /// Checks on the current runtime whether the tasks of routes answer, until [`Self::stop`].
+    /// [`Self::counters`] has the result.
     pub fn check_tasks(&self) {
         drop(shoal_spawn::spawn(checks::run(Arc::clone(&self.shared))));
     }
 
-    /// Stops accepting, and asks clients to leave after their requests. The result ends with the last connection. A
-    /// web socket may never end, so the caller bounds the wait.
+    /// Stops accepting, and asks clients to leave after their requests. The result ends with the
+    /// last connection. A web socket may never end, so the caller bounds the wait.
     pub fn stop(&self) -> Wait {
         let is_stopping = self.shared.is_stopping.clone();
         is_stopping.send_replace(true);

@@ -23,14 +23,15 @@ pub struct Limits {
     pub client_silence: Duration,
     /// For how long a backend may be silent before it answers.
     pub answer: Duration,
-    /// For how long a body waits for the backend's `100 Continue`, which some never send. A `GET` of HTTP/2 that
-    /// leaves its stream open waits as long for a body.
+    /// For how long a body waits for the backend's `100 Continue`, which some never send. A `GET`
+    /// of HTTP/2 that leaves its stream open waits as long for a body.
     pub continuation: Duration,
     /// For how long a response that has begun, or a web socket, may be silent.
     pub stream_silence: Duration,
     /// For each attempt to reach a backend.
     pub connect: Duration,
-    /// For how long a task's machine may fail to acknowledge a small request that can't be repeated.
+    /// For how long a task's machine may fail to acknowledge a small request that can't be
+    /// repeated.
     pub unacknowledged: Duration,
     /// For how long a request waits while no backend can be reached.
     pub hold: Duration,
@@ -60,8 +61,8 @@ const MODEST: usize = 32;
 /// A /48 of IPv6 may have as much as so many addresses, up to a quarter of all.
 const ADDRESSES_PER_SITE: usize = 4;
 
-/// A limit on connections or requests, counted in permits. The second half of the permits is reserved for addresses that
-/// hold few, so that a few greedy clients can't shut others out.
+/// A limit on connections or requests, counted in permits. The second half of the permits is
+/// reserved for addresses that hold few, so that a few greedy clients can't shut others out.
 pub(crate) struct Permits {
     total: usize,
     each: usize,

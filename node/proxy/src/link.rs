@@ -1,6 +1,7 @@
 //! One connection to a backend, which carries one request at a time.
 //!
-//! A connection of HTTP/1.1 has no task of its own. The request that holds it drives it, so no request crosses threads.
+//! A connection of HTTP/1.1 has no task of its own. The request that holds it drives it, so no
+//! request crosses threads.
 
 use crate::login::Owner;
 use crate::task_tls::{NameId, TaskTls};
@@ -25,8 +26,8 @@ use tokio::net::TcpStream;
 pub(crate) const BUFFER_BYTES: usize = 64 * 1024;
 /// How many headers a request or a response of HTTP/1 may have.
 pub(crate) const HEADERS_MAX: usize = 500;
-/// So much of a request fits into the buffer of the task's kernel. More may wait for a healthy task that reads slowly,
-/// and `TCP_USER_TIMEOUT` would count that wait too.
+/// So much of a request fits into the buffer of the task's kernel. More may wait for a healthy task
+/// that reads slowly, and `TCP_USER_TIMEOUT` would count that wait too.
 const UNREAD_BYTES_MAX: usize = 32 * 1024;
 
 /// Starts the tasks of hyper's HTTP/2.
@@ -109,7 +110,8 @@ impl Link {
     ) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        // A silent stream ends 24 s after its machine has died. Several probes fit into a shorter timeout.
+        // A silent stream ends 24 s after its machine has died. Several probes fit into a shorter
+        // timeout.
         let probes = TcpKeepalive::new().with_time(Duration::from_secs(10));
         let probes = probes.with_interval(Duration::from_secs(2)).with_retries(7);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;
@@ -139,8 +141,9 @@ impl Link {
             .store(ack_timeout.unwrap_or_default().as_millis() as u64, Relaxed);
     }
 
-    /// Has the connection closed in the orderly way if it ends before the next request. At other times it is reset,
-    /// because an orderly close occupies our port for a minute, and a client that cancels requests could use up all ports.
+    /// Has the connection closed in the orderly way if it ends before the next request. At other
+    /// times it is reset, because an orderly close occupies our port for a minute, and a client
+    /// that cancels requests could use up all ports.
     pub(crate) fn close_gently(&self) {
         self.orders.closes_gently.store(true, Relaxed);
     }
@@ -152,7 +155,8 @@ impl Link {
         }
     }
 
-    /// Whether the last exchange is complete in both directions, and the backend has since sent nothing, not even an end.
+    /// Whether the last exchange is complete in both directions, and the backend has since sent
+    /// nothing, not even an end.
     pub(crate) fn is_reusable(&mut self) -> bool {
         self.drive(&mut Context::from_waker(Waker::noop()));
         match &self.sender {
@@ -232,7 +236,8 @@ impl Wire {
 
     /// Fails if the connection is cut. Otherwise a later cut wakes the caller.
     fn watch_for_cut(&self, context: &Context<'_>) -> io::Result<()> {
-        // The lock orders this against `Cutter::cut`, which sets the flag before it takes the waker.
+        // The lock orders this against `Cutter::cut`, which sets the flag before it takes the
+        // waker.
         let mut waiter = self.orders.waiter.lock();
         if self.orders.is_cut.load(Relaxed) {
             return Err(io::ErrorKind::TimedOut.into());
@@ -243,8 +248,9 @@ impl Wire {
         Ok(())
     }
 
-    /// A task that refuses an upload may answer and close at once. hyper would give up at the failed write, and lose the
-    /// answer. So such a write never ends, and the reading side finds the answer, or the end of the connection.
+    /// A task that refuses an upload may answer and close at once. hyper would give up at the
+    /// failed write, and lose the answer. So such a write never ends, and the reading side finds
+    /// the answer, or the end of the connection.
     fn wrote(&mut self, result: io::Result<usize>) -> Poll<io::Result<usize>> {
         use io::ErrorKind::{BrokenPipe, ConnectionReset};
         let is_closed = result
@@ -312,8 +318,8 @@ impl AsyncWrite for Wire {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.orders.closes_gently.load(Relaxed) {
-            // No orderly close is sent, because the connection is about to be reset. If the task answered such a close
-            // first, our port would stay occupied.
+            // No orderly close is sent, because the connection is about to be reset. If the task
+            // answered such a close first, our port would stay occupied.
             return Poll::Ready(Ok(()));
         }
         self.get_mut().stream()?.poll_shutdown(context)

@@ -32,8 +32,8 @@ const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 /// Larger than a stream's, so that an upload which a backend does not read leaves room for others.
 const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
 const HEADER_LIST_BYTES_MAX: u32 = 32 * 1024;
-/// While the proxy stops, a connection must have idled for so long before it is closed. A busy client is told with its
-/// next response instead, so that no request crosses the close.
+/// While the proxy stops, a connection must have idled for so long before it is closed. A busy
+/// client is told with its next response instead, so that no request crosses the close.
 const IDLE_WHILE_STOPPING: Duration = Duration::from_secs(5);
 /// For the last words of HTTP/2.
 const FAREWELL: Duration = Duration::from_secs(1);
@@ -123,7 +123,8 @@ impl Arrival {
         tls: Option<TlsAcceptor>,
     ) -> Option<(Box<dyn ClientStream>, bool)> {
         stream.set_nodelay(true).ok()?;
-        // Otherwise the kernel takes megabytes for a slow reader, who then looks silent for minutes.
+        // Otherwise the kernel takes megabytes for a slow reader, who then looks silent for
+        // minutes.
         SockRef::from(&stream).set_tcp_notsent_lowat(BUFFER_BYTES as u32).ok()?;
         self.is_only_for_checks = self.has_preamble && preamble::is_missing(&stream).await?;
         if self.has_preamble && !self.is_only_for_checks {
@@ -172,7 +173,8 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
         let is_http2 = request.version() == Version::HTTP_2;
         let knows_chunks = request.version() != Version::HTTP_10;
         let request = request.map(|body| ClientBody::new(body, is_http2, &connection.activity));
-        // It is taken before any work, since even a redirect holds memory until the client has read it.
+        // It is taken before any work, since even a redirect holds memory until the client has read
+        // it.
         let permit = connection.shared.requests.take(connection.permit.address());
         let open = connection.activity.begin();
         let ticket = Ticket { open, permit, entry: None, cookies: Vec::new(), is_admitted: false };
@@ -219,7 +221,8 @@ enum End {
     Cut,
 }
 
-/// Serves until the connection ends, has been silent for too long, or is abused. One timer does for all requests.
+/// Serves until the connection ends, has been silent for too long, or is abused. One timer does for
+/// all requests.
 async fn run<F: Future>(
     connection: &Connection,
     mut serving: Pin<&mut F>,
@@ -246,7 +249,8 @@ async fn run<F: Future>(
         tokio::select! {
             biased;
             end = served => return end,
-            // Nothing wakes this loop when a shorter time limit begins to apply, so it wakes up by itself to look.
+            // Nothing wakes this loop when a shorter time limit begins to apply, so it wakes up by
+            // itself to look.
             () = sleep_until(deadline.min(now + idle.min(limits.client_silence))) => {}
             () = stopping(&mut is_stopping), if !has_announced => {
                 has_announced = true;

@@ -1,21 +1,26 @@
-//! Decides how many requests prefer a task on the proxy's own node. It reads no clock: callers pass the time in.
+//! Decides how many requests prefer a task on the proxy's own node. It reads no clock: callers pass
+//! the time in.
 //!
-//! A request to another node costs both machines its encryption. But the tasks here must not be overloaded to save that, and a proxy
-//! does not see what other proxies send them. It does see the result, because a task with more load answers later. So the share
-//! of the tasks here grows while they answer clearly sooner than the others, and shrinks as soon as they answer later or fail more.
+//! A request to another node costs both machines its encryption. But the tasks here must not be
+//! overloaded to save that, and a proxy does not see what other proxies send them. It does see the
+//! result, because a task with more load answers later. So the share of the tasks here grows while
+//! they answer clearly sooner than the others, and shrinks as soon as they answer later or fail
+//! more.
 
 use std::time::{Duration, Instant};
 
 /// The share is reviewed after each such time.
 const WINDOW: Duration = Duration::from_millis(250);
-/// With fewer answers in a window, the encryption costs less than a hundredth of a core, and an even spread is worth more.
+/// With fewer answers in a window, the encryption costs less than a hundredth of a core, and an
+/// even spread is worth more.
 const ANSWERS_MIN: u64 = 50;
 /// The share is a number of requests in so many.
 const WHOLE: u32 = 16;
 /// The rest is spread over all tasks, so that the comparison goes on.
 const SHARE_MAX: u32 = 14;
 const SHARE_STEP: u32 = 2;
-/// So many requests may prefer the tasks here before one of them answers again. That bounds what a task that hangs can attract.
+/// So many requests may prefer the tasks here before one of them answers again. That bounds what a
+/// task that hangs can attract.
 const UNANSWERED_MAX: u32 = 16;
 /// A longer time counts as this, so that one long poll does not decide.
 const TIME_MAX: Duration = Duration::from_secs(1);
@@ -102,9 +107,10 @@ fn next_share(share: u32, local: Answers, remote: Answers) -> u32 {
 mod tests {
     use super::*;
 
-    /// Sends `rate` requests a second for ten seconds to one task here and two elsewhere, which answer after 500 µs.
-    /// `local` gets the percentage of the last hundred requests that came here, and says how the next one ends, if it does.
-    /// Returns that percentage for the second half.
+    /// Sends `rate` requests a second for ten seconds to one task here and two elsewhere, which
+    /// answer after 500 µs. `local` gets the percentage of the last hundred requests that came
+    /// here, and says how the next one ends, if it does. Returns that percentage for the second
+    /// half.
     fn local_percent(rate: u32, local: impl Fn(u32) -> Option<(u64, bool)>) -> u32 {
         let (mut locality, start) = (Locality::default(), Instant::now());
         let mut places = Vec::new();

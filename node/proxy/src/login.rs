@@ -1,7 +1,8 @@
 //! Logins that a task binds to its connection: NTLM, and Negotiate (RFC 4559).
 //!
-//! After such a login, the task serves every further request on that connection as that user. So the connection is kept
-//! for the client that logged in, or it is closed. It never serves anybody else.
+//! After such a login, the task serves every further request on that connection as that user. So
+//! the connection is kept for the client that logged in, or it is closed. It never serves anybody
+//! else.
 
 use hyper::header::{self, HeaderMap};
 use parking_lot::Mutex;
@@ -36,7 +37,8 @@ pub(crate) struct Binding {
 }
 
 impl Login {
-    /// `None` until a request has begun such a login. All later requests of the client have the binding too.
+    /// `None` until a request has begun such a login. All later requests of the client have the
+    /// binding too.
     pub(crate) fn binding(&self, is_login: bool) -> Option<Binding> {
         static OWNERS: AtomicU64 = AtomicU64::new(0);
         let mut binding = self.0.lock();

@@ -24,7 +24,8 @@ pub(crate) enum Origin {
 #[derive(Default)]
 pub(crate) struct Meter(Mutex<Tally>);
 
-/// Where a task or a route counts its requests. It counts nothing once the survey has dropped the meter.
+/// Where a task or a route counts its requests. It counts nothing once the survey has dropped the
+/// meter.
 #[derive(Default)]
 pub(crate) struct MeterSlot(Mutex<Weak<Meter>>);
 
@@ -36,12 +37,14 @@ pub(crate) struct KnownPaths(Box<[AtomicU32]>);
 
 /// What visitors have shown about the path that a route's probes ask for.
 ///
-/// The front page of an API may always fail. Probes of it would then turn one request of a scanner into an outage.
+/// The front page of an API may always fail. Probes of it would then turn one request of a scanner
+/// into an outage.
 #[derive(Default)]
 pub(crate) struct FrontPage {
     has_worked: AtomicBool,
     have_others_worked: AtomicBool,
-    /// A request has failed since the last success, and a front page that never works does not explain that.
+    /// A request has failed since the last success, and a front page that never works does not
+    /// explain that.
     is_failing: AtomicBool,
 }
 
@@ -92,8 +95,9 @@ impl Default for KnownPaths {
 impl KnownPaths {
     /// Notes the status of an answer, and returns as whose request its route counts it.
     ///
-    /// A site behind a balancer has one client, and so has a scan. But a scanner fails on paths that have never worked. So the
-    /// failure of a path that has worked counts as if that path had a client of its own.
+    /// A site behind a balancer has one client, and so has a scan. But a scanner fails on paths
+    /// that have never worked. So the failure of a path that has worked counts as if that path had
+    /// a client of its own.
     pub(crate) fn witness(&self, origin: Origin, status: StatusCode) -> Origin {
         let Origin::Visitor { path, .. } = origin else { return origin };
         let known = &self.0[path as usize % KNOWN_PATHS_MAX];

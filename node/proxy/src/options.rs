@@ -1,4 +1,5 @@
-//! Joins the options of a route that change its requests or its responses, each of which has a module of its own.
+//! Joins the options of a route that change its requests or its responses, each of which has a
+//! module of its own.
 //!
 //! An option that is off costs a request one comparison.
 
@@ -85,7 +86,8 @@ impl Options {
         }
     }
 
-    /// The proxy's own answer at this stage: that to a preflight, or the refusal of a client that asks too often.
+    /// The proxy's own answer at this stage: that to a preflight, or the refusal of a client that
+    /// asks too often.
     pub(crate) fn answer(
         &self,
         stage: Stage,
@@ -104,7 +106,8 @@ impl Options {
         })
     }
 
-    /// The response, with the route's page if it has failed. `is_admitted` says that the request has passed the logins.
+    /// The response, with the route's page if it has failed. `is_admitted` says that the request
+    /// has passed the logins.
     pub(crate) async fn with_page(
         &self,
         wishes: &mut Wishes,

@@ -23,7 +23,8 @@ const REQUESTS_PER_GATE_MAX: usize = 128;
 
 /// Hashes are slow on purpose. They are computed one at a time, so guessing takes at most one core.
 pub(crate) struct Checker {
-    /// The requests of an address pass its gate one by one, so it has at most one place in the queue.
+    /// The requests of an address pass its gate one by one, so it has at most one place in the
+    /// queue.
     gates: Mutex<HashMap<IpNet, Weak<Semaphore>>>,
     queue: Arc<Permits>,
     turn: Arc<Semaphore>,
@@ -56,7 +57,8 @@ pub(crate) struct Users(HashMap<String, User>);
 
 struct User {
     hash: String,
-    /// A digest of the password that was last right, so that only the first request pays for the hash.
+    /// A digest of the password that was last right, so that only the first request pays for the
+    /// hash.
     known: Arc<Mutex<Option<Vec<u8>>>>,
 }
 
@@ -93,8 +95,8 @@ impl Users {
         // An unknown name takes as long as a wrong password.
         let hash = user.or(self.0.values().next()).ok_or(StatusCode::UNAUTHORIZED)?.hash.clone();
         let proof = digest(&SHA256, &[hash.as_bytes(), &password].concat()).as_ref().to_vec();
-        // This limit also applies to passwords that are cached in `known`. Otherwise a client could test guesses against
-        // the cache without ever waiting for a hash.
+        // This limit also applies to passwords that are cached in `known`. Otherwise a client could
+        // test guesses against the cache without ever waiting for a hash.
         let gate = checker.gate(client).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
         let passage = gate.acquire_owned().await;
         let permit = checker.queue.take(Some(client)).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
@@ -105,8 +107,9 @@ impl Users {
             return Ok(name);
         }
         let turn = Arc::clone(&checker.turn);
-        // The check goes on in a task that holds the client's gate, even if the client leaves. A client could otherwise
-        // hang up at once, because the lack of a quick answer already shows that its guess is not cached.
+        // The check goes on in a task that holds the client's gate, even if the client leaves. A
+        // client could otherwise hang up at once, because the lack of a quick answer already shows
+        // that its guess is not cached.
         let checking = shoal_spawn::spawn(async move {
             let _held = (permit, passage, turn.acquire_owned().await);
             let checked = shoal_spawn::spawn_blocking(move || verify(&password, &hash)).await;

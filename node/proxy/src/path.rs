@@ -2,10 +2,12 @@
 
 use std::borrow::Cow;
 
-/// Decodes what needs no escape, and resolves `.` and `..`, as RFC 3986 does. Reserved characters keep their escapes,
-/// because applications tell `%2F` from `/`. What a path may not have is escaped, because strict servers refuse it.
+/// Decodes what needs no escape, and resolves `.` and `..`, as RFC 3986 does. Reserved characters
+/// keep their escapes, because applications tell `%2F` from `/`. What a path may not have is
+/// escaped, because strict servers refuse it.
 ///
-/// There is no such form of a path with a broken escape, a zero byte, or a `..` that only some backends would see.
+/// There is no such form of a path with a broken escape, a zero byte, or a `..` that only some
+/// backends would see.
 pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
     if !path.starts_with('/') {
         return None;
@@ -46,8 +48,8 @@ pub(crate) fn escape_byte(byte: u8) -> [char; 3] {
     ['%', digit(byte >> 4), digit(byte & 15)]
 }
 
-/// What the most lenient backend makes of a normal path: it decodes every escape, takes `\` for `/`, drops parameters
-/// after `;` and empty segments, and ignores case.
+/// What the most lenient backend makes of a normal path: it decodes every escape, takes `\` for
+/// `/`, drops parameters after `;` and empty segments, and ignores case.
 pub fn loosely(path: &str) -> String {
     let decoded = decode(path, |byte| byte.is_ascii()).unwrap_or_default();
     let mut loose = String::with_capacity(decoded.len());
@@ -62,8 +64,8 @@ pub fn loosely(path: &str) -> String {
     loose
 }
 
-/// Whether a parameter has something that only some backends take for `/`. Those that drop parameters before they
-/// decode then see other segments than [`loosely`] does.
+/// Whether a parameter has something that only some backends take for `/`. Those that drop
+/// parameters before they decode then see other segments than [`loosely`] does.
 pub(crate) fn has_unclear_parameter(path: &str) -> bool {
     path.split('/').any(|segment| {
         let decoded = decode(segment, |byte| byte.is_ascii()).unwrap_or_default();
@@ -88,7 +90,8 @@ pub(crate) fn with_single_slashes(path: &str) -> String {
     single
 }
 
-/// Whether `path` is `prefix` or lies below it. A prefix ends with a whole segment, and has no final `/`.
+/// Whether `path` is `prefix` or lies below it. A prefix ends with a whole segment, and has no
+/// final `/`.
 pub fn is_below(path: &str, prefix: &str) -> bool {
     path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -14,7 +14,8 @@ pub enum Preamble {
     /// Too few to tell.
     Incomplete,
     Invalid,
-    /// A header of `length` bytes. It names no client if the balancer speaks for itself, as in a health check.
+    /// A header of `length` bytes. It names no client if the balancer speaks for itself, as in a
+    /// health check.
     Complete {
         length: usize,
         client: Option<IpAddr>,
@@ -66,14 +67,16 @@ fn binary(bytes: &[u8]) -> Preamble {
     Preamble::Complete { length, client }
 }
 
-/// Whether the first byte of `stream` already shows that no header comes. `None`: the stream has ended.
+/// Whether the first byte of `stream` already shows that no header comes. `None`: the stream has
+/// ended.
 pub(crate) async fn is_missing(stream: &TcpStream) -> Option<bool> {
     let mut first = [0];
     stream.peek(&mut first).await.ok().filter(|count| *count > 0)?;
     Some(parse(&first) == Preamble::Invalid)
 }
 
-/// Takes the header from `stream`, and not a byte more. Yields the client, which is `peer` if the header names none.
+/// Takes the header from `stream`, and not a byte more. Yields the client, which is `peer` if the
+/// header names none.
 pub(crate) async fn read(stream: &mut TcpStream, peer: IpAddr) -> Option<IpAddr> {
     let (mut bytes, mut taken) = (vec![0; LONGEST], 0);
     loop {

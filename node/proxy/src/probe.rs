@@ -1,8 +1,9 @@
-//! The proxy's own requests, by which the leader confirms what the requests of visitors suggest, and by which
-//! `checks` finds a task that hangs.
+//! The proxy's own requests, by which the leader confirms what the requests of visitors suggest,
+//! and by which `checks` finds a task that hangs.
 //!
-//! A probe asks for the path of a route with `GET`, as a visitor's first request would. It repeats nothing that a visitor has
-//! sent, and goes straight to a task, past the route's guards. Only its status is kept.
+//! A probe asks for the path of a route with `GET`, as a visitor's first request would. It repeats
+//! nothing that a visitor has sent, and goes straight to a task, past the route's guards. Only its
+//! status is kept.
 
 use crate::headers::{self, Peer, text};
 use crate::link::{Kind, Link};
@@ -24,7 +25,8 @@ use tokio::time::{sleep, timeout};
 
 /// A probe that has no answer by then has failed.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The body is read, so that the task does not log a broken connection. These bound that for a stream or a download.
+/// The body is read, so that the task does not log a broken connection. These bound that for a
+/// stream or a download.
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 const BODY_BYTES_MAX: usize = 1 << 20;
 
@@ -37,7 +39,8 @@ pub(crate) enum Failure {
     Closed,
 }
 
-/// Sends a probe to each task, one after the other with a `pause` between, and counts it in the task's meter.
+/// Sends a probe to each task, one after the other with a `pause` between, and counts it in the
+/// task's meter.
 pub(crate) async fn send_all(
     route: &Route,
     targets: Vec<(Arc<Task>, Arc<Meter>)>,

@@ -1,7 +1,9 @@
-//! Limits the rate of each client's requests, by the generic cell rate algorithm: a token bucket in one number.
+//! Limits the rate of each client's requests, by the generic cell rate algorithm: a token bucket in
+//! one number.
 //!
-//! All routes share one table of a fixed size, which outlives every change of the routes. When it is full, the client
-//! who owes least is forgotten. So a flood of addresses shuts nobody out, and frees no client that is being limited.
+//! All routes share one table of a fixed size, which outlives every change of the routes. When it
+//! is full, the client who owes least is forgotten. So a flood of addresses shuts nobody out, and
+//! frees no client that is being limited.
 
 use crate::limits::customer;
 use crate::reply::{self, Content};
@@ -18,8 +20,8 @@ use std::time::{Duration, Instant};
 const CLIENTS_MAX: usize = 128 * 1024;
 /// A client's bucket is in one of so many neighbouring slots.
 const SLOTS_PER_SET: usize = 8;
-/// A request may come early by half of the interval between two, up to this. A client that keeps to the rate is then
-/// not refused for the network's jitter.
+/// A request may come early by half of the interval between two, up to this. A client that keeps to
+/// the rate is then not refused for the network's jitter.
 const EARLINESS_MAX_NS: u64 = 500_000_000;
 
 /// The buckets of all clients.
@@ -44,7 +46,8 @@ impl Default for Buckets {
 }
 
 impl Buckets {
-    /// Counts a request, or returns its refusal. `scope` tells this limit from all others of the proxy.
+    /// Counts a request, or returns its refusal. `scope` tells this limit from all others of the
+    /// proxy.
     pub(crate) fn refusal(
         &self,
         scope: impl Hash,
@@ -70,7 +73,8 @@ impl Buckets {
         Some(response)
     }
 
-    /// The error says for how long the client has to wait. A request that is refused does not count.
+    /// The error says for how long the client has to wait. A request that is refused does not
+    /// count.
     fn take(&self, key: u64, limit: &RateLimit, now_ns: u64) -> Result<(), Duration> {
         let interval_ns =
             limit.period_ms.saturating_mul(1_000_000) / u64::from(limit.requests.max(1));

@@ -54,7 +54,8 @@ pub(crate) fn own(status: StatusCode) -> Response<Content> {
     response
 }
 
-/// A page in HTML, or the proxy's own text if it is empty. No cache may keep it beyond the trouble that it tells of.
+/// A page in HTML, or the proxy's own text if it is empty. No cache may keep it beyond the trouble
+/// that it tells of.
 pub(crate) fn page(status: StatusCode, page: &Bytes) -> Response<Content> {
     let mut response = text(status, format!("{status}\n"));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -78,7 +79,8 @@ pub(crate) fn relayed(
         lease.stop_awaiting();
     }
     let status = response.status();
-    // A task that closes with an upload unread sends a reset. If only the close ends its refusal, that is no failure.
+    // A task that closes with an upload unread sends a reset. If only the close ends its refusal,
+    // that is no failure.
     lease.ends_anyhow = status.as_u16() >= 300
         && response.version() != Version::HTTP_2
         && response.body().size_hint().exact().is_none()
@@ -89,7 +91,8 @@ pub(crate) fn relayed(
     Ok(response.map(|body| Content::Relayed(body, lease)))
 }
 
-/// Reads a short body that nobody needs to its end, since only then the connection can carry the next request.
+/// Reads a short body that nobody needs to its end, since only then the connection can carry the
+/// next request.
 pub(crate) async fn drain(mut body: Incoming, mut lease: Lease) {
     let Some(link) = &mut lease.link else { return };
     let reading = async {

@@ -266,7 +266,8 @@ impl Passage<'_> {
                 Box::pin(upgrade_request.grant(response, lease, self.connection)).await?
             }
             upgrade_request => {
-                // A backend that was asked for another protocol may have stopped reading HTTP, whatever it says.
+                // A backend that was asked for another protocol may have stopped reading HTTP,
+                // whatever it says.
                 lease.is_spoiled |= upgrade_request.is_some();
                 reply::relayed(response, lease)?
             }
@@ -277,7 +278,8 @@ impl Passage<'_> {
         Ok(response)
     }
 
-    /// Takes the request through the route's guards. `None` admits it, and otherwise the response is the client's.
+    /// Takes the request through the route's guards. `None` admits it, and otherwise the response
+    /// is the client's.
     async fn admit(
         &self,
         head: &mut Parts,
@@ -294,8 +296,8 @@ impl Passage<'_> {
         if let Some(redirect) = self.redirect(head) {
             return Ok(Some(redirect));
         }
-        // Behind a trusted proxy, the real client is known only now. The request is counted against that client's limit
-        // instead.
+        // Behind a trusted proxy, the real client is known only now. The request is counted against
+        // that client's limit instead.
         if self.connection.permit.address() != Some(self.client.address) {
             ticket.permit = None;
             let permit = shared.requests.take(Some(self.client.address));
@@ -380,7 +382,8 @@ impl Passage<'_> {
         forward_auth::ask(authority, &present, head, &mut ticket.cookies, &shared.limits).await
     }
 
-    /// The request as the task gets it, and whether by HTTP/2. Its framing follows from the body alone.
+    /// The request as the task gets it, and whether by HTTP/2. Its framing follows from the body
+    /// alone.
     fn outgoing(
         &self,
         mut head: Parts,

@@ -2,8 +2,8 @@
 //!
 //! Scripts send queries such as `up{job="a"}` as they are, and other proxies serve them.
 //!
-//! *Invariant:* nothing changes from the first space or line end after the method on. So hyper alone decides where a
-//! head or a body ends.
+//! *Invariant:* nothing changes from the first space or line end after the method on. So hyper
+//! alone decides where a head or a body ends.
 
 use crate::path::escape_byte;
 
@@ -23,7 +23,8 @@ enum Part {
 }
 
 impl Escaper {
-    /// Takes the first piece of a request's head. Returns what replaces it, or `None` if it stays as it is.
+    /// Takes the first piece of a request's head. Returns what replaces it, or `None` if it stays
+    /// as it is.
     pub fn begin(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
         self.part = Some(Part::Method);
         self.resume(piece)

@@ -55,8 +55,8 @@ impl<T> Hosts<T> {
     }
 }
 
-/// Chooses a route: a host's own before those of its wildcard, and of these the longest prefix. If that one has a
-/// [`Rank`], the highest rank that matches wins.
+/// Chooses a route: a host's own before those of its wildcard, and of these the longest prefix. If
+/// that one has a [`Rank`], the highest rank that matches wins.
 pub struct Router<T>(Hosts<Vec<Entry<T>>>);
 
 struct Entry<T> {
@@ -88,7 +88,8 @@ pub struct Matching {
 pub enum Found<T> {
     Route(T),
     Nothing,
-    /// A lenient backend would take the path for one below a guarded route, whose guard it is about to miss.
+    /// A lenient backend would take the path for one below a guarded route, whose guard it is about
+    /// to miss.
     Ambiguous,
 }
 
@@ -120,7 +121,8 @@ impl<T> Router<T> {
             Found::Nothing => return Found::Nothing,
             Found::Ambiguous => return Found::Ambiguous,
         };
-        // Without `/api`, a task can't tell `/apiadmin` from `/api/admin`, which may have a route of its own.
+        // Without `/api`, a task can't tell `/apiadmin` from `/api/admin`, which may have a route
+        // of its own.
         if entry.matching.is_stripped && !is_below(path, &entry.prefix) {
             let twin = without_prefix(path, &entry.prefix)
                 .map(|rest| self.first(host, &format!("{}{rest}", entry.prefix), takes));

@@ -110,16 +110,17 @@ impl Service {
         drop(self.members.subscribe().changed().await);
     }
 
-    /// Chooses the task of the `sticky` token, or else the less busy of the next two in turn, which may be those on
-    /// this node. Tasks that were `tried` are left out, and those that could not be reached at `port` lately come last.
+    /// Chooses the task of the `sticky` token, or else the less busy of the next two in turn, which
+    /// may be those on this node. Tasks that were `tried` are left out, and those that could not be
+    /// reached at `port` lately come last.
     pub(crate) fn choose(
         &self,
         port: u16,
         sticky: Option<&[u8]>,
         tried: &[Arc<Task>],
     ) -> Option<Lease> {
-        // The lease is taken while `members` is borrowed, so code that removes the task afterwards is sure to see the
-        // lease.
+        // The lease is taken while `members` is borrowed, so code that removes the task afterwards
+        // is sure to see the lease.
         let members = self.members.borrow();
         let is_new = |task: &&Arc<Task>| !tried.iter().any(|other| Arc::ptr_eq(task, other));
         let all = || members.groups.iter().flatten().filter(is_new);
@@ -148,8 +149,8 @@ impl Service {
         chosen.or_else(|| all().next()).map(Task::lease)
     }
 
-    /// Chooses for a request that can't be repeated. Such a request is not spent on finding out whether a task is still
-    /// starting, if another task can take it.
+    /// Chooses for a request that can't be repeated. Such a request is not spent on finding out
+    /// whether a task is still starting, if another task can take it.
     pub(crate) fn choose_for_one_try(
         &self,
         port: u16,

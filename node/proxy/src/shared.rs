@@ -43,6 +43,7 @@ pub(crate) struct Connection {
     pub(crate) is_stopping: watch::Receiver<bool>,
     pub(crate) permit: Permit,
     pub(crate) login: Login,
-    /// A load balancer has opened it without the PROXY protocol that it must speak. It may only check this node.
+    /// A load balancer has opened it without the PROXY protocol that it must speak. It may only
+    /// check this node.
     pub(crate) is_only_for_checks: bool,
 }

@@ -1,4 +1,5 @@
-//! Answers the leader's [surveys](shoal_model::survey): keeps a meter for each route and version that the last one named.
+//! Answers the leader's [surveys](shoal_model::survey): keeps a meter for each route and version
+//! that the last one named.
 
 use crate::meter::Meter;
 use crate::probe;
@@ -16,7 +17,8 @@ use std::time::{Duration, Instant};
 const PROBES_PER_VERSION: usize = 4;
 /// Orders for probes that come less often than this are in no hurry.
 const HURRIED_WITHIN: Duration = Duration::from_secs(1);
-/// Their probes are then this far apart. A program that limits the rate of each client would refuse a burst, and seem to fail.
+/// Their probes are then this far apart. A program that limits the rate of each client would refuse
+/// a burst, and seem to fail.
 const UNHURRIED_PAUSE: Duration = Duration::from_millis(400);
 /// Counts that nobody has fetched for so long were ordered by a leader that is gone.
 const LAPSE: Duration = Duration::from_secs(10);

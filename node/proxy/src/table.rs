@@ -1,4 +1,5 @@
-//! An [`IngressState`] in the form that requests use. A new table shares with the old one all that has not changed.
+//! An [`IngressState`] in the form that requests use. A new table shares with the old one all that
+//! has not changed.
 
 use crate::headers::is_forgeable;
 use crate::meter::{FrontPage, MeterSlot};
@@ -43,7 +44,8 @@ pub(crate) struct Route {
     /// `None` although the options ask for it: nobody is admitted.
     pub(crate) authority: Option<Authority>,
     pub(crate) response_headers: Vec<(HeaderName, HeaderValue)>,
-    /// The headers that a login sets on any route of the service. Its tasks believe them, so no client may send them.
+    /// The headers that a login sets on any route of the service. Its tasks believe them, so no
+    /// client may send them.
     pub(crate) login_headers: Vec<HeaderName>,
     /// `None` if they can't be compiled: nobody is admitted.
     pub(crate) redirects: Option<Redirects>,
@@ -67,7 +69,8 @@ pub(crate) struct Authority {
 }
 
 impl Table {
-    /// The table after this one. Services that both have change at once. Also returns the tasks that have left them.
+    /// The table after this one. Services that both have change at once. Also returns the tasks
+    /// that have left them.
     pub(crate) fn next(
         &self,
         state: &IngressState,
@@ -132,8 +135,8 @@ impl Table {
         (next, removed)
     }
 
-    /// Empties the services that `next` lacks, and returns their tasks. `next` must be in force already, so that
-    /// requests find where their routes have gone.
+    /// Empties the services that `next` lacks, and returns their tasks. `next` must be in force
+    /// already, so that requests find where their routes have gone.
     pub(crate) fn retire(&self, next: &Self) -> Vec<Arc<Task>> {
         let gone = self.services.iter().filter(|(id, _)| !next.services.contains_key(id));
         gone.flat_map(|(_, service)| service.update(&Backends::default())).collect()
@@ -147,8 +150,8 @@ impl Table {
         self.services.get(&id)
     }
 
-    /// The route that replaces `old`, a route of an earlier table. `None` if its guards have changed, because a request
-    /// that passed the old ones must not use it.
+    /// The route that replaces `old`, a route of an earlier table. `None` if its guards have
+    /// changed, because a request that passed the old ones must not use it.
     pub(crate) fn successor(&self, old: &Route) -> Option<Arc<Route>> {
         let new = self.routes.get(&old.key)?;
         let is_alike = new.source.options == old.source.options
@@ -279,7 +282,8 @@ impl Authority {
 }
 
 impl Route {
-    /// Whether the route is one for this client and this kind of connection. If not, the next one may be.
+    /// Whether the route is one for this client and this kind of connection. If not, the next one
+    /// may be.
     pub(crate) fn takes(&self, client: IpAddr, is_tls: bool) -> bool {
         let only = &self.key.only;
         let is_plain = self.source.options.labels.rank.is_some_and(|rank| rank.is_plain);

@@ -9,7 +9,8 @@ use std::time::Instant;
 #[derive(Default)]
 pub(crate) struct Tallies(Mutex<BTreeMap<Option<u64>, RequestCounts>>);
 
-/// One request. It is counted when this is dropped, and so also if its client leaves before the answer.
+/// One request. It is counted when this is dropped, and so also if its client leaves before the
+/// answer.
 pub(crate) struct Tally<'a> {
     tallies: &'a Tallies,
     started: Instant,

@@ -16,12 +16,15 @@ use tokio::time::Instant;
 
 /// Node closes an idle connection after 5 s.
 const IDLE: Duration = Duration::from_secs(4);
-/// gunicorn closes one after 2 s, and a request that can't be repeated must not cross that on the way.
+/// gunicorn closes one after 2 s, and a request that can't be repeated must not cross that on the
+/// way.
 const IDLE_FOR_UNREPEATABLE: Duration = Duration::from_secs(1);
 const IDLE_LINKS_MAX: usize = 1024;
-/// For so long a task of a new version is on trial. The leader has decided about one that hangs, or never starts, by then.
+/// For so long a task of a new version is on trial. The leader has decided about one that hangs, or
+/// never starts, by then.
 const JUDGED_FOR: Duration = Duration::from_secs(60);
-/// A task that has said that it is starting is believed for so long, unless it gives another answer.
+/// A task that has said that it is starting is believed for so long, unless it gives another
+/// answer.
 const STARTING_BELIEVED_FOR: Duration = Duration::from_secs(5);
 /// So many open requests are enough to show that a new version hangs.
 const OPEN_FOR_VERDICT: u64 = 16;
@@ -33,7 +36,8 @@ pub(crate) struct Task {
     pub(crate) is_local: bool,
     pub(crate) version: u64,
     pub(crate) moved_port: Mutex<Option<MovedPort>>,
-    /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id away.
+    /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id
+    /// away.
     pub(crate) token: String,
     pub(crate) meter: MeterSlot,
     pub(crate) vitals: Vitals,
@@ -102,7 +106,8 @@ impl Task {
         let mut connections = self.connections.lock();
         if connections.len() == connections.capacity() {
             connections.retain(Cutter::is_open);
-            // With room for as many again, each connection pays for a bounded part of the next clean-up.
+            // With room for as many again, each connection pays for a bounded part of the next
+            // clean-up.
             let open = connections.len();
             connections.reserve(open);
         }
@@ -120,8 +125,8 @@ impl Task {
 
     /// Whether the task gets the request whose turn it is, even if another task is less busy.
     ///
-    /// A new version whose requests hang looks busy. If it got no more for that, it could never be judged. But one that has
-    /// not answered at all may still be loading, and probes judge it.
+    /// A new version whose requests hang looks busy. If it got no more for that, it could never be
+    /// judged. But one that has not answered at all may still be loading, and probes judge it.
     pub(crate) fn keeps_its_turn(&self) -> bool {
         self.is_just_released()
             && self.has_answered.load(Relaxed)
@@ -132,8 +137,8 @@ impl Task {
         self.released_at.get().is_some_and(|at| at.elapsed() < JUDGED_FOR)
     }
 
-    /// Whether this answer means that a task of a new version is still starting. A web server in front of a program listens
-    /// at once, and answers so until that program is up.
+    /// Whether this answer means that a task of a new version is still starting. A web server in
+    /// front of a program listens at once, and answers so until that program is up.
     pub(crate) fn is_starting(&self, status: StatusCode) -> bool {
         matches!(status, StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE)
             && self.is_just_released()
@@ -145,7 +150,8 @@ impl Task {
             && self.said_starting_at.lock().is_some_and(|at| at.elapsed() < STARTING_BELIEVED_FOR)
     }
 
-    /// Counts the answer to a visitor or a probe for the task's version. That of a task which is starting counts as none.
+    /// Counts the answer to a visitor or a probe for the task's version. That of a task which is
+    /// starting counts as none.
     pub(crate) fn judge(&self, attempt: Attempt, status: StatusCode) {
         if self.note_status(status) {
             attempt.end(status.is_server_error());
@@ -246,8 +252,9 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// A task that refuses a body may not have read it, and would take it for the next visitor's request. A connection
-    /// that only one client can use is kept, since its login takes several refusals.
+    /// A task that refuses a body may not have read it, and would take it for the next visitor's
+    /// request. A connection that only one client can use is kept, since its login takes several
+    /// refusals.
     pub(crate) fn note_refused_body(&mut self) {
         let is_shared = |link: &Link| !link.kind.is_http2 && link.kind.owner.is_none();
         self.is_spoiled |= self.link.as_ref().is_some_and(is_shared);

@@ -1,7 +1,7 @@
 //! TLS to tasks that speak nothing else.
 //!
-//! Their certificates are not checked. The mesh already proves which task has an address, and such tasks make their own
-//! certificates, often in forms that no verifier reads.
+//! Their certificates are not checked. The mesh already proves which task has an address, and such
+//! tasks make their own certificates, often in forms that no verifier reads.
 
 use crate::router::host_name;
 use rustls::client::Resumption;
@@ -26,12 +26,14 @@ pub(crate) struct TaskTls {
     pub(crate) id: NameId,
 }
 
-/// Stands for the name in the hello. A server may refuse requests for other hosts on that connection.
+/// Stands for the name in the hello. A server may refuse requests for other hosts on that
+/// connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NameId(u64);
 
 impl TaskTls {
-    /// `host` is what the tasks get in `Host`. A wildcard or an address puts no name into the hello.
+    /// `host` is what the tasks get in `Host`. A wildcard or an address puts no name into the
+    /// hello.
     pub(crate) fn new(host: &str) -> Option<Self> {
         let name = host_name(host).and_then(|name| ServerName::try_from(name.into_owned()).ok());
         let name =
@@ -42,7 +44,8 @@ impl TaskTls {
         Some(Self { name, connectors, id: NameId(hasher.finish()) })
     }
 
-    /// The handshake happens with the first read or write, so a busy task has as long for it as for its answer.
+    /// The handshake happens with the first read or write, so a busy task has as long for it as for
+    /// its answer.
     pub(crate) fn secure<S>(&self, stream: S, is_http2: bool) -> Secured<S>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -134,7 +137,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
     ) -> Poll<io::Result<()>> {
         let stream = ready!(self.get_mut().poll_open(context))?;
         match ready!(stream.poll_read(context, buffer)) {
-            // Many servers close without saying so in TLS. Inside the mesh nobody else can have cut the connection.
+            // Many servers close without saying so in TLS. Inside the mesh nobody else can have cut
+            // the connection.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             result => Poll::Ready(result),
         }

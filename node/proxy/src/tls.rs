@@ -86,7 +86,8 @@ impl Certificates {
 )]
 fn provider() -> CryptoProvider {
     let mut provider = rustls::crypto::ring::default_provider();
-    // With P-384 on offer, rustls would ask every browser for it: one more round trip, and ten times the work.
+    // With P-384 on offer, rustls would ask every browser for it: one more round trip, and ten
+    // times the work.
     provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     provider
 }
@@ -100,8 +101,8 @@ fn load(site: &SiteCertificate) -> Result<CertifiedKey, Box<dyn std::error::Erro
 }
 
 impl ResolvesServerCert for Certificates {
-    /// A client that names an unknown site gets no certificate, and one that names none gets a certificate of no site.
-    /// Neither learns a name.
+    /// A client that names an unknown site gets no certificate, and one that names none gets a
+    /// certificate of no site. Neither learns a name.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let Some(name) = hello.server_name() else {
             return self.nameless.lock().as_ref().map(|(_, key)| Arc::clone(key));

@@ -1,4 +1,5 @@
-//! Web sockets and other upgrades. *Invariant:* no byte passes before the backend has agreed with status 101.
+//! Web sockets and other upgrades. *Invariant:* no byte passes before the backend has agreed with
+//! status 101.
 
 use crate::client_body::ClientBody;
 use crate::headers::has_item;
@@ -20,7 +21,8 @@ pub(crate) struct UpgradeRequest {
 }
 
 impl UpgradeRequest {
-    /// A request for another version of HTTP is ignored: the requests in such a tunnel would pass no route's guard.
+    /// A request for another version of HTTP is ignored: the requests in such a tunnel would pass
+    /// no route's guard.
     pub(crate) fn of(request: &mut Request<ClientBody>) -> Option<Self> {
         let protocol = request.headers().get(header::UPGRADE)?.clone();
         let name = protocol.to_str().ok()?.to_ascii_lowercase();
@@ -35,7 +37,8 @@ impl UpgradeRequest {
         announce(headers, self.protocol.clone());
     }
 
-    /// Takes a response with status 101. The tunnel holds no lease: it would delay every update, and never end by itself.
+    /// Takes a response with status 101. The tunnel holds no lease: it would delay every update,
+    /// and never end by itself.
     pub(crate) async fn grant(
         self,
         mut response: Response<Incoming>,

@@ -68,8 +68,8 @@ impl Upload {
     }
 }
 
-/// Holds the body back until the task says `100 Continue`, or for `patience`. hyper tells the client to continue when
-/// the body is first read, so a client whom the task refuses sends nothing.
+/// Holds the body back until the task says `100 Continue`, or for `patience`. hyper tells the
+/// client to continue when the body is first read, so a client whom the task refuses sends nothing.
 pub(crate) fn await_consent(request: &mut Request<Upload>, patience: Duration) {
     let Some(flow) = &mut request.body_mut().0 else { return };
     let consent = Arc::new(Notify::new());
@@ -84,15 +84,17 @@ pub(crate) fn await_consent(request: &mut Request<Upload>, patience: Duration) {
     });
 }
 
-/// Whether a request of HTTP/2 would go on in chunks, although its method seldom has a body. Some clients end every
-/// stream with an empty frame, and many servers refuse a `GET` in chunks, or take the last chunk for the next request.
+/// Whether a request of HTTP/2 would go on in chunks, although its method seldom has a body. Some
+/// clients end every stream with an empty frame, and many servers refuse a `GET` in chunks, or take
+/// the last chunk for the next request.
 pub(crate) fn may_be_empty(request: &Request<Upload>) -> bool {
     request.body().0.as_ref().is_some_and(|flow| flow.rules.is_http2)
         && !matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH)
         && request.headers().contains_key(header::TRANSFER_ENCODING)
 }
 
-/// Takes the body away if it ends within `patience` without a byte. The error is the status for a broken body.
+/// Takes the body away if it ends within `patience` without a byte. The error is the status for a
+/// broken body.
 pub(crate) async fn drop_if_empty(
     request: &mut Request<Upload>,
     patience: Duration,
@@ -133,13 +135,15 @@ impl Flow {
         self.progress.has_moved.store(true, Relaxed);
         self.activity.moved();
         Poll::Ready(match frame {
-            // hyper ends a body quietly at some resets. The backend must not take the part for the whole.
+            // hyper ends a body quietly at some resets. The backend must not take the part for the
+            // whole.
             None if self.rules.is_http2 && !self.body.is_end_stream() => {
                 Err(StatusCode::BAD_REQUEST)
             }
             None => Ok(None),
             Some(Err(_)) => Err(StatusCode::BAD_REQUEST),
-            // Trailers are dropped: some backends merge them into the headers, which were checked without them.
+            // Trailers are dropped: some backends merge them into the headers, which were checked
+            // without them.
             Some(Ok(frame)) => {
                 let data = frame.into_data().ok();
                 self.bytes += data.as_ref().map_or(0, Bytes::len) as u64;

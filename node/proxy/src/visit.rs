@@ -15,7 +15,8 @@ pub(crate) struct Visit {
     origin: Origin,
     /// It asks for the same path as the route's probes.
     is_for_front: bool,
-    /// Since when it waits for nothing but the task. `None` for an upload, whose client may be the slow side.
+    /// Since when it waits for nothing but the task. `None` for an upload, whose client may be the
+    /// slow side.
     waits_since: Option<Instant>,
 }
 

@@ -37,7 +37,8 @@ pub(crate) async fn serve(journal: &Journal, mut stream: RpcStream) -> Result<()
                 Some(text) => sender.send(&text).await?,
                 None => return sender.finish().await,
             },
-            // The caller is gone. A node on which nothing happens would not find that out by sending.
+            // The caller is gone. A node on which nothing happens would not find that out by
+            // sending.
             _ = receiver.recv::<()>() => return Ok(()),
         }
     }

@@ -35,7 +35,8 @@ pub(crate) async fn check_proxy(proxy: &dyn OwnProxy) -> ProxyCheck {
 pub(crate) async fn check(proxy: &dyn OwnProxy) -> IngressCheck {
     let read =
         || Firewall::read().ok().map(|firewall| PROXY_PORTS.map(|port| firewall.access(port)));
-    // The firewall comes first, so that no visitor from before a new rule seems to have come in spite of it.
+    // The firewall comes first, so that no visitor from before a new rule seems to have come in
+    // spite of it.
     let firewall =
         shoal_spawn::spawn_blocking(read).await.ok().flatten().unwrap_or([PortAccess::Open; 2]);
     let health = timeout(PROXY_TIMEOUT, proxy.health()).await;

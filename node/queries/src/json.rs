@@ -1,4 +1,5 @@
-//! The adapter for the methods that version 0.1.0 sends as JSON text inside a frame: `Usage`, `Resources` and `Events`.
+//! The adapter for the methods that version 0.1.0 sends as JSON text inside a frame: `Usage`,
+//! `Resources` and `Events`.
 //!
 //! Their bytes are frozen. A new question sends its own types, and needs nothing of this.
 
@@ -10,7 +11,8 @@ use shoal_wire::v1::disk::PruneNode;
 
 /// Bytes of an answer to `Resources`. The largest honest one has about three quarters of that.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// Lists and objects in such an answer. Each takes far more memory than its text, and an honest answer has some hundreds.
+/// Lists and objects in such an answer. Each takes far more memory than its text, and an honest
+/// answer has some hundreds.
 const ANSWER_PARTS_MAX: usize = 10_000;
 
 /// The three questions that share the method `Resources`.
@@ -21,7 +23,8 @@ pub(crate) enum ResourcesRequest {
     Prune { request: PruneNode, author: String },
 }
 
-/// The types of these methods have only texts as the keys of their maps, so writing them does not fail.
+/// The types of these methods have only texts as the keys of their maps, so writing them does not
+/// fail.
 pub(crate) fn write(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }

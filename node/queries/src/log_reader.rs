@@ -40,14 +40,16 @@ impl LogReader {
         Ok(Self { engine, options, grep: request.grep.as_deref().map(Grep::new).transpose()? })
     }
 
-    /// The logs of a task's containers, one after the other. Only the last container can still be running.
+    /// The logs of a task's containers, one after the other. Only the last container can still be
+    /// running.
     pub(crate) fn in_turn(&self, containers: Vec<String>, task_id: TaskId) -> Lines {
         let reader = self.clone();
         let read = move |id| reader.clone().read(TaskLog::Container(id, task_id));
         stream::iter(containers).then(read).flatten().boxed()
     }
 
-    /// For each slot of these services, the logs of its removed containers as one. A tail counts them together.
+    /// For each slot of these services, the logs of its removed containers as one. A tail counts
+    /// them together.
     pub(crate) async fn of_removed(&self, services: &[ServiceId]) -> Vec<Lines> {
         if services.is_empty() {
             return Vec::new();
@@ -67,7 +69,8 @@ impl LogReader {
         slots.into_values().map(read).collect()
     }
 
-    /// Whether a filter may drop lines at the end of a log. The log's own tail counts before any filter, so it is no use then.
+    /// Whether a filter may drop lines at the end of a log. The log's own tail counts before any
+    /// filter, so it is no use then.
     const fn drops_last_lines(&self) -> bool {
         self.grep.is_some() || self.options.until.is_some()
     }
@@ -94,7 +97,8 @@ impl LogReader {
         stream::iter(parts).flatten().boxed()
     }
 
-    /// The last `count` lines that match, and how many there are. The log is read twice, so that no line is held.
+    /// The last `count` lines that match, and how many there are. The log is read twice, so that no
+    /// line is held.
     async fn last(&self, source: &TaskLog, count: usize) -> (usize, Lines) {
         let tail = (!self.drops_last_lines()).then_some(count);
         let options = LogOptions { tail, ..self.options.clone() };
@@ -136,7 +140,8 @@ impl LogReader {
     }
 }
 
-/// Joins the pieces of long lines. Clients prefix every message with its task, and mix the messages of all tasks.
+/// Joins the pieces of long lines. Clients prefix every message with its task, and mix the messages
+/// of all tasks.
 fn whole_lines(
     entries: BoxStream<'static, Result<LogEntry, EngineError>>,
     task_id: TaskId,

@@ -1,5 +1,5 @@
-//! Both ends of [`ReadTaskLogs`]. After its request the caller may send lists of further tasks to follow. An empty list
-//! means that no more will come.
+//! Both ends of [`ReadTaskLogs`]. After its request the caller may send lists of further tasks to
+//! follow. An empty list means that no more will come.
 
 use crate::questions::ReadTaskLogs;
 use crate::task_logs::read;
@@ -17,8 +17,8 @@ const FURTHER_TASKS_WAITING_MAX: usize = 16;
 
 /// The lines of tasks that a node runs. An error is the last item.
 ///
-/// With `follow` the node also streams later containers of these tasks, and the tasks received on `further`. Once that
-/// channel is closed, the stream ends when the running containers do.
+/// With `follow` the node also streams later containers of these tasks, and the tasks received on
+/// `further`. Once that channel is closed, the stream ends when the running containers do.
 pub fn task_logs(
     nodes: Nodes,
     node_id: NodeId,
@@ -81,7 +81,8 @@ async fn send_lines(
                         return sender.finish().await;
                     }
                 }
-                // The caller is gone: a container that writes nothing would never let this side find out.
+                // The caller is gone: a container that writes nothing would never let this side
+                // find out.
                 None => return Ok(()),
             },
         }

@@ -21,7 +21,8 @@ pub(crate) async fn prune(
     let volumes = removable(storage, volumes).await?;
     let mut kinds = Vec::new();
     if containers {
-        // The agent removes the containers of tasks. Until then they hold the evidence of a crash, or the result of a job.
+        // The agent removes the containers of tasks. Until then they hold the evidence of a crash,
+        // or the result of a job.
         let no_tasks = BTreeMap::from([("label!".to_owned(), vec![TASK_ID_LABEL.to_owned()])]);
         let pruned = engine.prune_containers(no_tasks).await?;
         kinds.push(share(DiskKind::Containers, pruned.removed.len(), pruned.reclaimed_bytes));
@@ -47,7 +48,8 @@ async fn prune_images(storage: &Storage, all: bool) -> Result<PrunedShare, Stora
 }
 
 async fn prune_build_cache(storage: &Storage) -> Result<PrunedShare, StorageError> {
-    // A prune of the cache writes its list anew, which fails on a full disk unless it has removed something.
+    // A prune of the cache writes its list anew, which fails on a full disk unless it has removed
+    // something.
     if storage.builder.usage().await?.iter().all(|entry| entry.in_use || entry.shared) {
         return Ok(share(DiskKind::BuildCache, 0, 0));
     }

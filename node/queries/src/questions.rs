@@ -1,6 +1,7 @@
 //! The questions that the API asks nodes, each with its answer, its deadline and its bounds.
 //!
-//! The manager's own questions are [`shoal_model::automation::ReadTaskLoads`] and those of [`shoal_model::ingress_check`].
+//! The manager's own questions are [`shoal_model::automation::ReadTaskLoads`] and those of
+//! [`shoal_model::ingress_check`].
 
 use crate::disk::LARGEST_MAX;
 use crate::json::{self, ResourcesRequest};
@@ -22,7 +23,8 @@ use std::time::Duration;
 const REPORT_DEADLINE: Duration = Duration::from_secs(3);
 /// The deadline for work that visits every file of a node.
 const DISK_DEADLINE: Duration = Duration::from_mins(15);
-/// The deadline for the beginning of a stream. A node behind a NAT is reached only after a dial of 3 s has failed.
+/// The deadline for the beginning of a stream. A node behind a NAT is reached only after a dial of
+/// 3 s has failed.
 const STREAM_DEADLINE: Duration = Duration::from_secs(5);
 /// The deadline for a look at the audit log, which may wait for its writer and for other readers.
 const AUDIT_DEADLINE: Duration = Duration::from_secs(10);
@@ -296,7 +298,8 @@ impl NodeQuery for ListBackups {
         self.0.clone()
     }
 
-    /// The size of a frame bounds their number. None is left out, because it may be the one that is needed.
+    /// The size of a frame bounds their number. None is left out, because it may be the one that is
+    /// needed.
     fn check(&self, mut listed: Self::Frame) -> Result<Self::Answer, RpcError> {
         for backup in &mut listed {
             backup.with.truncate(GROUP_NAMES_MAX);
@@ -338,7 +341,8 @@ impl NodeQuery for ReadBackupFile {
     }
 }
 
-/// Asks for the events in a node's journal. The answer is a stream that begins at once: see [`crate::events()`].
+/// Asks for the events in a node's journal. The answer is a stream that begins at once: see
+/// [`crate::events()`].
 #[derive(Debug)]
 pub struct ReadEvents(pub events::Query);
 
@@ -447,13 +451,15 @@ impl NodeQuery for ReadTaskLogs {
         self.0.clone()
     }
 
-    /// A line is whatever the program wrote, and is passed on by itself. The caller knows which tasks the node has.
+    /// A line is whatever the program wrote, and is passed on by itself. The caller knows which
+    /// tasks the node has.
     fn check(&self, line: Self::Frame) -> Result<Self::Answer, RpcError> {
         Ok(line)
     }
 }
 
-/// Asks for a tunnel into a task. The node confirms with one frame, and then the call carries bytes.
+/// Asks for a tunnel into a task. The node confirms with one frame, and then the call carries
+/// bytes.
 #[derive(Debug)]
 pub struct ReachTask(pub ReachRequest);
 

@@ -36,7 +36,8 @@ const PATHS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Held while the disk is measured, so that impatient clients can't multiply the load on it.
 static MEASURING: Mutex<()> = Mutex::const_new(());
 
-/// Answers the questions to this node, except for tunnels, which end in the API. The daemon decides who may ask.
+/// Answers the questions to this node, except for tunnels, which end in the API. The daemon decides
+/// who may ask.
 #[derive(Clone)]
 pub struct Responder {
     pub storage: Storage,
@@ -48,7 +49,8 @@ pub struct Responder {
     pub floating: FloatingHandle,
     /// The API's server writes the state of its listener here.
     pub access_port: watch::Sender<PortCheck>,
-    /// The daemon's ordinary runtime. Work on the disk runs there, so that it does not end with the bulk port.
+    /// The daemon's ordinary runtime. Work on the disk runs there, so that it does not end with the
+    /// bulk port.
     pub runtime: Handle,
 }
 
@@ -144,7 +146,8 @@ impl Responder {
                     drop(turn);
                     measured.map(|disk| json::write(&disk))
                 };
-                // It reads directories, and a slow disk must not hold up the agent, which shares this runtime.
+                // It reads directories, and a slow disk must not hold up the agent, which shares
+                // this runtime.
                 shoal_spawn::spawn(shoal_spawn::poll_blocking(Box::pin(measuring)))
             }
             ResourcesRequest::Prune { request, author } => {

@@ -14,11 +14,11 @@ use shoal_model::{TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::mpsc;
 
-/// The lines of the tasks' containers. Those of one task come in order, container after container. Without
-/// `follow`, all are ordered by time.
+/// The lines of the tasks' containers. Those of one task come in order, container after container.
+/// Without `follow`, all are ordered by time.
 ///
-/// With `follow` the stream also includes later containers of these tasks, and the tasks received on `further`. Once
-/// that channel is closed, the stream ends when the running containers do.
+/// With `follow` the stream also includes later containers of these tasks, and the tasks received
+/// on `further`. Once that channel is closed, the stream ends when the running containers do.
 pub(crate) async fn read(
     engine: &EngineHandle,
     request: LogsRequest,
@@ -127,8 +127,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Begins reading a task's started containers. One that is only created has no log yet, and emits an event when it
-    /// starts.
+    /// Begins reading a task's started containers. One that is only created has no log yet, and
+    /// emits an event when it starts.
     async fn look_at(&mut self, task_id: TaskId) -> Result<(), RpcError> {
         let all = containers(&self.reader.engine, task_id).await?.into_iter();
         let started = all.filter(|container| container.state.status != ContainerStatus::Created);

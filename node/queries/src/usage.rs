@@ -1,4 +1,5 @@
-//! One reading of this node and its running containers, for `shoal top` and `shoal stats --cluster`.
+//! One reading of this node and its running containers, for `shoal top` and
+//! `shoal stats --cluster`.
 //!
 //! Nothing is sampled or kept: the client compares two readings.
 
@@ -27,7 +28,8 @@ pub(crate) async fn read(engine: &EngineHandle) -> Result<Reading, RpcError> {
     Ok(node)
 }
 
-/// What these tasks have used in the last sample, for the autoscaler. A sampler that hangs yields nothing.
+/// What these tasks have used in the last sample, for the autoscaler. A sampler that hangs yields
+/// nothing.
 pub(crate) fn task_loads(recorder: &Recorder, tasks: &[TaskId]) -> Vec<(TaskId, TaskLoad)> {
     let sample = recorder.latest().borrow().clone();
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();

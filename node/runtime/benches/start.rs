@@ -1,9 +1,9 @@
-//! How long a container takes from "start it" to its first instruction, and to being gone again: this runtime beside
-//! `runc` and `crun`, one after the other in every round, on one bundle.
+//! How long a container takes from "start it" to its first instruction, and to being gone again:
+//! this runtime beside `runc` and `crun`, one after the other in every round, on one bundle.
 //!
-//! `cargo bench -p shoal-runtime --bench start` needs root, `runc` and `crun`. Arguments after `--`: `start [ROUNDS]`
-//! (the default) or `memory [CONTAINERS]`, which shows what idle shims hold. `SHOAL_EXE` names the program that
-//! becomes the shim; without, it is this benchmark itself.
+//! `cargo bench -p shoal-runtime --bench start` needs root, `runc` and `crun`. Arguments after
+//! `--`: `start [ROUNDS]` (the default) or `memory [CONTAINERS]`, which shows what idle shims hold.
+//! `SHOAL_EXE` names the program that becomes the shim; without, it is this benchmark itself.
 
 #![expect(
     clippy::unwrap_used,
@@ -122,8 +122,8 @@ fn monotonic_ns() -> u64 {
     now.tv_sec().unsigned_abs() * 1_000_000_000 + now.tv_nsec().unsigned_abs()
 }
 
-/// crun refuses hosts that have controllers in both generations of control groups, so that all runtimes run where
-/// the second one is not mounted.
+/// crun refuses hosts that have controllers in both generations of control groups, so that all
+/// runtimes run where the second one is not mounted.
 fn leave_unified() {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     let none = None::<&str>;
@@ -180,7 +180,8 @@ impl Contender {
         }
     }
 
-    /// Runs the container once: nanoseconds to its first instruction, and until nothing of it is left.
+    /// Runs the container once: nanoseconds to its first instruction, and until nothing of it is
+    /// left.
     fn run(&self, runtime: &tokio::runtime::Runtime, dir: &Path) -> (u64, u64) {
         let stamp = match self {
             Self::Shoal { overlay: true } => dir.join("upper/t"),

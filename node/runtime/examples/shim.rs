@@ -1,8 +1,9 @@
-//! The smallest program that can be a shim, and the smallest daemon: tests and benchmarks start it where the product
-//! starts itself.
+//! The smallest program that can be a shim, and the smallest daemon: tests and benchmarks start it
+//! where the product starts itself.
 //!
-//! `shim --bundle DIR` is the shim. `daemon DIR [LEASE_MS]` starts the container of `DIR`, prints its process id, and
-//! then lives until it is killed; with a lease it moves the fencing deadline that far ahead, four times per lease.
+//! `shim --bundle DIR` is the shim. `daemon DIR [LEASE_MS]` starts the container of `DIR`, prints
+//! its process id, and then lives until it is killed; with a lease it moves the fencing deadline
+//! that far ahead, four times per lease.
 
 use shoal_runtime::{ShimArgs, ShimHandle, SpawnOptions, shim_main};
 use std::path::Path;

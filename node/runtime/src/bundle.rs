@@ -1,8 +1,8 @@
 //! The bundle: a directory that holds all that is known of one container on disk.
 //!
-//! `config.json` is the OCI runtime configuration (`runc` runs it too, once the root file system is mounted) and
-//! `shoal.json` holds the settings that OCI lacks. The shim adds `state.json` when the container exists, `exit.json`
-//! when it is over, and listens on `shim.sock`.
+//! `config.json` is the OCI runtime configuration (`runc` runs it too, once the root file system is
+//! mounted) and `shoal.json` holds the settings that OCI lacks. The shim adds `state.json` when the
+//! container exists, `exit.json` when it is over, and listens on `shim.sock`.
 
 use crate::secret_env::SecretVariable;
 use oci_spec::runtime::{LinuxNamespace, LinuxNamespaceType, Spec};
@@ -28,7 +28,8 @@ pub struct ShimSpec {
     pub version: u32,
     /// The container's id, for messages and for the default cgroup.
     pub container_id: String,
-    /// The file system that becomes `/`. It is mounted inside the container's own mount namespace, never on the host.
+    /// The file system that becomes `/`. It is mounted inside the container's own mount namespace,
+    /// never on the host.
     pub rootfs: Rootfs,
     /// The container's standard input. `config.json` determines whether there is a terminal.
     pub stdio: StdioSpec,
@@ -36,7 +37,8 @@ pub struct ShimSpec {
     pub log: LogConfig,
     /// `CLOCK_BOOTTIME` nanoseconds at which the container is killed, unless renewed before.
     pub fencing_deadline_ns: Option<u64>,
-    /// The signal that asks the program to stop, [shortly](shoal_model::fence::grace) before that deadline.
+    /// The signal that asks the program to stop, [shortly](shoal_model::fence::grace) before that
+    /// deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_signal: Option<i32>,
     /// Run a small reaper as process 1, and the program as its child (`docker run --init`).
@@ -44,14 +46,16 @@ pub struct ShimSpec {
     /// Run in the user namespace that owns the network namespace. It must have these ids.
     #[serde(default)]
     pub remap: Option<crate::IdMap>,
-    /// The writable layer and the bundle are discarded after a power cut, so nothing of them is synced. Otherwise the
-    /// container's end waits until the whole file system of the layer is.
+    /// The writable layer and the bundle are discarded after a power cut, so nothing of them is
+    /// synced. Otherwise the container's end waits until the whole file system of the layer is.
     #[serde(default)]
     pub volatile: bool,
-    /// Variables that the shim adds to those of `config.json`, so that their values are never in the bundle.
+    /// Variables that the shim adds to those of `config.json`, so that their values are never in
+    /// the bundle.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secret_env: Vec<SecretVariable>,
-    /// If set, the container is stopped as soon as no client is attached to it, and killed this many seconds later.
+    /// If set, the container is stopped as soon as no client is attached to it, and killed this
+    /// many seconds later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unattended_grace_s: Option<u64>,
 }
@@ -80,7 +84,8 @@ impl ShimSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rootfs {
-    /// An overlayfs of image layers and a writable layer; its mount point is `config.json`'s `root.path`.
+    /// An overlayfs of image layers and a writable layer; its mount point is `config.json`'s
+    /// `root.path`.
     Overlay {
         /// Read-only layers, top first.
         lower: Vec<PathBuf>,
@@ -97,7 +102,8 @@ pub enum Rootfs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StdioSpec {
-    /// A pipe that attached clients write to; otherwise `/dev/null`. With a terminal: whether input is let in.
+    /// A pipe that attached clients write to; otherwise `/dev/null`. With a terminal: whether input
+    /// is let in.
     pub open_stdin: bool,
     /// Close the pipe when the first client that attached to it leaves.
     pub stdin_once: bool,
@@ -140,7 +146,8 @@ pub struct Exit {
     pub at: Timestamp,
 }
 
-/// The record that the shim writes once the container's first process exists. On disk as `state.json`.
+/// The record that the shim writes once the container's first process exists. On disk as
+/// `state.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StateRecord {
     pub(crate) version: u32,
@@ -368,8 +375,8 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, BundleError> {
         .map_err(|source| BundleError::Parse { path: path.to_owned(), source })
 }
 
-/// Writes to a temporary name and renames. Not synced: these records only identify processes within one boot, and no
-/// process survives a reboot.
+/// Writes to a temporary name and renames. Not synced: these records only identify processes within
+/// one boot, and no process survives a reboot.
 fn write_json<T: Serialize>(
     path: &Path,
     value: &T,

@@ -78,8 +78,9 @@ pub fn available() -> Vec<Capability> {
         .collect()
 }
 
-/// The sets of a process that may use exactly `caps`, as docker makes them: bounding, effective and permitted are
-/// equal, nothing is inheritable or ambient. A process of another user than root loses the last two at execution.
+/// The sets of a process that may use exactly `caps`, as docker makes them: bounding, effective and
+/// permitted are equal, nothing is inheritable or ambient. A process of another user than root
+/// loses the last two at execution.
 pub fn sets(caps: impl IntoIterator<Item = Capability>) -> LinuxCapabilities {
     let set: Capabilities = caps.into_iter().collect();
     let mut sets = LinuxCapabilities::default();

@@ -1,4 +1,5 @@
-//! Failures while creating a container or an exec'ed process: the stage, and Docker's exit code for it.
+//! Failures while creating a container or an exec'ed process: the stage, and Docker's exit code for
+//! it.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -88,8 +89,8 @@ impl Failure {
         Self { stage, message: format!("{attempt}: {}", describe(errno)), errno: Some(errno) }
     }
 
-    /// The code that `docker run` ends with for this failure: 127 when the program (or a path that it needs) does
-    /// not exist, 126 when it can't be executed, 128 for everything else.
+    /// The code that `docker run` ends with for this failure: 127 when the program (or a path that
+    /// it needs) does not exist, 126 when it can't be executed, 128 for everything else.
     pub fn exit_code(&self) -> i32 {
         match (self.stage, self.errno) {
             (Stage::Exec, Some(libc::ENOENT | libc::ENOTDIR)) => EXIT_NOT_FOUND,

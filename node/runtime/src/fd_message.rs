@@ -12,7 +12,8 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
 thread_local! {
-    /// The descriptors of the value being packed or unpacked, in field order. Serde has no other way to carry them.
+    /// The descriptors of the value being packed or unpacked, in field order. Serde has no other
+    /// way to carry them.
     static FDS: RefCell<Vec<OwnedFd>> = const { RefCell::new(Vec::new()) };
 }
 

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Ranges of the host's ids, each as first id and count. The container numbers them from 0, in order.
+/// Ranges of the host's ids, each as first id and count. The container numbers them from 0, in
+/// order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdRanges(pub Vec<(u32, u32)>);
 
@@ -42,8 +43,9 @@ fn shift(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
 }
 
 impl IdMap {
-    /// Makes the calling thread create files as the container's root, with all of its own capabilities. An idmapped
-    /// mount takes no file from a user that it does not map. The thread must not live on.
+    /// Makes the calling thread create files as the container's root, with all of its own
+    /// capabilities. An idmapped mount takes no file from a user that it does not map. The thread
+    /// must not live on.
     ///
     /// # Errors
     /// When the map is empty, or the thread lacks `CAP_SETPCAP`.

@@ -1,35 +1,44 @@
-//! Runs one container: Shoal's own OCI runtime, the shim that is the container's parent, and the daemon's client for
-//! that shim.
+//! Runs one container: Shoal's own OCI runtime, the shim that is the container's parent, and the
+//! daemon's client for that shim.
 //!
-//! The daemon and the shim share a directory, the [`Bundle`]. The daemon writes OCI's `config.json` and our
-//! `shoal.json` into it, and the shim adds `state.json`, `exit.json` and its socket `shim.sock`.
+//! The daemon and the shim share a directory, the [`Bundle`]. The daemon writes OCI's `config.json`
+//! and our `shoal.json` into it, and the shim adds `state.json`, `exit.json` and its socket
+//! `shim.sock`.
 //!
 //! # Modules
 //!
-//! * `client` is the daemon's side. A [`ShimHandle`] spawns a shim, or finds one that has outlived an earlier daemon.
-//! * `shim` is the process that starts in [`shim_main`], one for each container. It holds the container's standard
-//!   streams, writes its log, reaps it, records its exit and enforces the fencing deadline.
-//! * `container` runs inside the shim and makes the container: namespaces, cgroups, mounts, credentials, seccomp, and
-//!   finally `exec`.
-//! * `proto` is the protocol between client and shim. `logs` has the writer and the reader of log files.
+//! * `client` is the daemon's side. A [`ShimHandle`] spawns a shim, or finds one that has outlived
+//!   an earlier daemon.
+//! * `shim` is the process that starts in [`shim_main`], one for each container. It holds the
+//!   container's standard streams, writes its log, reaps it, records its exit and enforces the
+//!   fencing deadline.
+//! * `container` runs inside the shim and makes the container: namespaces, cgroups, mounts,
+//!   credentials, seccomp, and finally `exec`.
+//! * `proto` is the protocol between client and shim. `logs` has the writer and the reader of log
+//!   files.
 //! * [`sandbox`] confines the node's own helper processes, which are no containers.
 //!
 //! # What it never does
 //!
-//! The shim never starts a thread and never uses tokio. It clones processes, and the clone of a process with several
-//! threads may safely do almost nothing. It also never blocks on another process.
+//! The shim never starts a thread and never uses tokio. It clones processes, and the clone of a
+//! process with several threads may safely do almost nothing. It also never blocks on another
+//! process.
 //!
 //! # Invariants
 //!
-//! * All essential state of a container is in its bundle, so the daemon and the shim can each be killed at any time.
+//! * All essential state of a container is in its bundle, so the daemon and the shim can each be
+//!   killed at any time.
 //! * A container never outlives its shim.
 //! * The value of a [`SecretVariable`] is in no file of the bundle.
-//! * The fencing deadline holds even while the daemon is dead or stopped. So does the end of a container with its client.
-//! * The process of an exec gets the same seccomp filter, capabilities, namespaces and cgroup as its container.
-//! * The shim's protocol is frozen, because shims outlive upgrades (docs/explanations/shim-and-netd.md). A daemon never
-//!   kills a shim just because it can't understand it.
-//! * A path inside a container is resolved once, to a descriptor, and without following the magic links of `/proc`
-//!   (`container/paths.rs`).
+//! * The fencing deadline holds even while the daemon is dead or stopped. So does the end of a
+//!   container with its client.
+//! * The process of an exec gets the same seccomp filter, capabilities, namespaces and cgroup as
+//!   its container.
+//! * The shim's protocol is frozen, because shims outlive upgrades
+//!   (docs/explanations/shim-and-netd.md). A daemon never kills a shim just because it can't
+//!   understand it.
+//! * A path inside a container is resolved once, to a descriptor, and without following the magic
+//!   links of `/proc` (`container/paths.rs`).
 //! * The runtime's own files on the host reach a container only through read-only mounts.
 
 pub mod bundle;

@@ -8,7 +8,8 @@ pub(crate) fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
-/// A name for the present boot. It also changes when a machine that is itself a container starts again.
+/// A name for the present boot. It also changes when a machine that is itself a container starts
+/// again.
 ///
 /// # Errors
 /// `/proc` can't be read.
@@ -16,7 +17,8 @@ pub fn boot_name() -> io::Result<String> {
     Ok(format!("{}.{}", boot_id()?, start_ticks(1).unwrap_or_default()))
 }
 
-/// When process `pid` started, in clock ticks since boot; with the number it names one process of this boot.
+/// When process `pid` started, in clock ticks since boot; with the number it names one process of
+/// this boot.
 pub(crate) fn start_ticks(pid: u32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name, in parentheses, may hold anything; the 20th field behind it is the start time.
@@ -24,7 +26,8 @@ pub(crate) fn start_ticks(pid: u32) -> Option<u64> {
     fields.split_whitespace().nth(19)?.parse().ok()
 }
 
-/// A process' id in `/proc`. The shim is usually process 1 of a PID namespace, and its system calls use other ids.
+/// A process' id in `/proc`. The shim is usually process 1 of a PID namespace, and its system calls
+/// use other ids.
 pub(crate) fn host_pid(pidfd: &OwnedFd) -> Option<u32> {
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd())).ok()?;
     info.lines().find_map(|line| line.strip_prefix("Pid:"))?.trim().parse().ok()

@@ -1,10 +1,12 @@
-//! The protocol between client and shim: frames of `u32 LE length | version (1) | bincode` on a unix stream socket.
+//! The protocol between client and shim: frames of `u32 LE length | version (1) | bincode` on a
+//! unix stream socket.
 //!
-//! It is frozen, because a shim outlives many daemons. docs/explanations/shim-and-netd.md says how it can grow.
+//! It is frozen, because a shim outlives many daemons. docs/explanations/shim-and-netd.md says how
+//! it can grow.
 //!
-//! A connection carries requests and answers in turn. `Wait`, `Exec` and `Attach` take their connection over: `Wait`
-//! answers when the container ends, `Exec` answers twice (started, ended), and after `Attach` both sides send raw
-//! data frames: `kind (1) | u32 LE length | data`.
+//! A connection carries requests and answers in turn. `Wait`, `Exec` and `Attach` take their
+//! connection over: `Wait` answers when the container ends, `Exec` answers twice (started, ended),
+//! and after `Attach` both sides send raw data frames: `kind (1) | u32 LE length | data`.
 
 #[cfg(test)]
 mod frozen;
@@ -72,8 +74,9 @@ pub(crate) enum Request {
     Delete {
         force: bool,
     },
-    /// Freezes the container until `Thaw`, the end of this connection, or the limit. `Done` says that it is frozen. If
-    /// anything but `Thaw` ends the freeze, `Refused` is sent at once, before or after that.
+    /// Freezes the container until `Thaw`, the end of this connection, or the limit. `Done` says
+    /// that it is frozen. If anything but `Thaw` ends the freeze, `Refused` is sent at once, before
+    /// or after that.
     Freeze {
         limit_ms: u64,
     },
@@ -83,7 +86,8 @@ pub(crate) enum Request {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ExecRequest {
-    /// The OCI `Process` as JSON: OCI types leave fields out, which only a self-describing format can carry.
+    /// The OCI `Process` as JSON: OCI types leave fields out, which only a self-describing format
+    /// can carry.
     pub(crate) process: String,
     pub(crate) stdin: bool,
     pub(crate) stdout: bool,

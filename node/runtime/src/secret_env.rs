@@ -1,4 +1,5 @@
-//! Environment variables whose values must reach no disk. Records name only the files in memory that hold them.
+//! Environment variables whose values must reach no disk. Records name only the files in memory
+//! that hold them.
 
 use oci_spec::runtime::Process;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,8 @@ pub struct UnreadableVariable {
 }
 
 impl SecretVariable {
-    /// Gives `process` the variable, in place of any other of its name. The process must not be written to a disk afterwards.
+    /// Gives `process` the variable, in place of any other of its name. The process must not be
+    /// written to a disk afterwards.
     ///
     /// # Errors
     /// The file can't be read. No process may start without its variable then.

@@ -36,7 +36,8 @@ pub fn masked_paths() -> &'static [String] {
     &PATHS
 }
 
-/// Begins an option of a bind: only this path inside the source is mounted. No link may lead out of the source.
+/// Begins an option of a bind: only this path inside the source is mounted. No link may lead out of
+/// the source.
 pub const SUBPATH_OPTION: &str = "x-shoal.subpath=";
 /// An option of a read-only bind: mounts below the source stay writable.
 pub const WRITABLE_SUBMOUNTS_OPTION: &str = "x-shoal.writable-submounts";
@@ -51,11 +52,12 @@ pub const SHM_SIZE_BYTES: u64 = 64 << 20;
 /// `PATH` of an image that sets none.
 pub const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A container with docker's defaults that runs `args` on `rootfs` in `cgroup` (a path below every hierarchy's
-/// root): own namespaces of all kinds but user, default capabilities, devices, seccomp profile, hidden paths.
+/// A container with docker's defaults that runs `args` on `rootfs` in `cgroup` (a path below every
+/// hierarchy's root): own namespaces of all kinds but user, default capabilities, devices, seccomp
+/// profile, hidden paths.
 ///
-/// The caller changes what the user asked for. `network` of [`namespaces`] has no path yet: without one the
-/// container gets an empty network namespace.
+/// The caller changes what the user asked for. `network` of [`namespaces`] has no path yet: without
+/// one the container gets an empty network namespace.
 pub fn default_spec(rootfs: impl Into<PathBuf>, args: Vec<String>, cgroup: &Path) -> Spec {
     let mut root = Root::default();
     root.set_path(rootfs.into()).set_readonly(Some(false));
@@ -79,7 +81,8 @@ pub fn process(args: Vec<String>) -> Process {
         .set_cwd("/".into())
         .set_capabilities(Some(capabilities::sets(capabilities::DEFAULT)))
         .set_rlimits(None)
-        // Absent, not false: some runtimes load the filter too late when they see an explicit false.
+        // Absent, not false: some runtimes load the filter too late when they see an explicit
+        // false.
         .set_no_new_privileges(None)
         .set_oom_score_adj(Some(0));
     process

@@ -10,7 +10,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
-/// Our end of a pipe, a socket or a terminal. Dropping it never shuts a socket down, so copies stay usable.
+/// Our end of a pipe, a socket or a terminal. Dropping it never shuts a socket down, so copies stay
+/// usable.
 #[derive(Debug)]
 pub struct StreamFd {
     pub(crate) fd: AsyncFd<OwnedFd>,

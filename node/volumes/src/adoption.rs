@@ -27,7 +27,8 @@ pub(crate) async fn check_volume(context: &Context, name: &str) -> Result<()> {
     }
 }
 
-/// Copies a folder into the staged volume. A folder that changes meanwhile would give a torn copy, and is refused.
+/// Copies a folder into the staged volume. A folder that changes meanwhile would give a torn copy,
+/// and is refused.
 pub(crate) async fn copy_folder(
     context: &Context,
     operation: OperationId,
@@ -56,7 +57,8 @@ pub(crate) async fn copy_folder(
     .await
 }
 
-/// Returns the folder without links in its path. The usual wrong paths would give a database an empty volume. Blocks.
+/// Returns the folder without links in its path. The usual wrong paths would give a database an
+/// empty volume. Blocks.
 fn check_folder(given: &Path, data_root: &Path) -> Result<std::path::PathBuf> {
     let folder = given.canonicalize().map_err(VolumeError::disk("find", given))?;
     let entries = std::fs::read_dir(&folder).map_err(VolumeError::disk("read", &folder))?;

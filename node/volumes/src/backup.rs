@@ -32,15 +32,16 @@ const HANDOVER: Duration = Duration::from_secs(2);
 /// How often a node looks whether another has created the repository.
 const CREATION_PERIOD: Duration = Duration::from_secs(3);
 
-/// Backs the volume up by its policy, together with its group, and removes the backups that it does not keep.
+/// Backs the volume up by its policy, together with its group, and removes the backups that it does
+/// not keep.
 pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBackup> {
     let order = context.order.borrow().clone();
     let VolumeOrder { volume, backup_group: others, .. } = &order;
     let mut seat = context.rounds.join(id, volume, others);
     let (policy, restic) = open_own(context, &order)?;
     restic.keep_out_of(context.data_root()).await?;
-    // The repository is opened and its locks are awaited first. If that fails, no task has been paused and no disk space
-    // taken.
+    // The repository is opened and its locks are awaited first. If that fails, no task has been
+    // paused and no disk space taken.
     let begun = prepare(context, &restic).await?;
     restic.await_locks().await?;
     let id_tag = format!("{ID}={}", volume.id);
@@ -65,7 +66,8 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
             return Err(err);
         }
     };
-    // Without a freeze, a snapshot shows one instant only of its own volume, and not of the whole group.
+    // Without a freeze, a snapshot shows one instant only of its own volume, and not of the whole
+    // group.
     let is_frozen = !policy.pause_max.is_zero();
     let is_instant = split.is_none() && (is_frozen || (others.is_empty() && !capture.is_live()));
     let mut tags = vec![TAG.to_owned(), format!("{NAME}={}", volume.name), id_tag, backup_tag];
@@ -135,7 +137,8 @@ pub(crate) fn open(repository: &Repository, credentials: Option<Credentials>) ->
     Restic::new(&repository.location, &credentials.ok_or_else(missing)?)
 }
 
-/// Returns once the repository exists and opens, perhaps with a warning. The leader says which node may create it.
+/// Returns once the repository exists and opens, perhaps with a warning. The leader says which node
+/// may create it.
 async fn prepare(context: &Context, restic: &Restic) -> Result<Option<String>> {
     let mut order = context.order.clone();
     while !restic.exists().await? {

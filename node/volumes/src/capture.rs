@@ -1,7 +1,9 @@
-//! A directory that has a volume's files as after a power cut, for a program that takes its time to read them.
+//! A directory that has a volume's files as after a power cut, for a program that takes its time to
+//! read them.
 //!
-//! It is a btrfs snapshot, or else a copy for whose last difference the containers are frozen. Its path is the same for
-//! every backup, and no task can redirect a path below it. Several volumes are taken under one freeze.
+//! It is a btrfs snapshot, or else a copy for whose last difference the containers are frozen. Its
+//! path is the same for every backup, and no task can redirect a path below it. Several volumes are
+//! taken under one freeze.
 
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, pending, select_all, try_join_all};
@@ -78,7 +80,8 @@ pub(crate) struct Request {
     pub(crate) name: String,
     /// The volume's own directory, which is made if it is missing.
     pub(crate) scratch: PathBuf,
-    /// The longest freeze. With zero there is none, and without snapshots the files are then the live ones.
+    /// The longest freeze. With zero there is none, and without snapshots the files are then the
+    /// live ones.
     pub(crate) pause_max: Duration,
 }
 
@@ -176,7 +179,8 @@ async fn freeze(engine: &EngineHandle, captures: &[&Capture]) -> Result<Duration
     let Some(pause_max) = captures.iter().map(|capture| capture.pause_max).min() else {
         return Ok(Duration::ZERO);
     };
-    // A single volume needs no freeze if it has a snapshot, which is atomic, or if its live files are read.
+    // A single volume needs no freeze if it has a snapshot, which is atomic, or if its live files
+    // are read.
     if matches!(captures, [Capture { way: Way::Snapshot { .. } | Way::Live(_), .. }]) {
         return Ok(Duration::ZERO);
     }
@@ -227,7 +231,8 @@ impl Capture {
         matches!(self.way, Way::Live(_))
     }
 
-    /// Returns only if the disk fills up while it has the copy or the snapshot. The volume's tasks then need the room more.
+    /// Returns only if the disk fills up while it has the copy or the snapshot. The volume's tasks
+    /// then need the room more.
     pub(crate) async fn crowded(&self) -> CaptureError {
         loop {
             tokio::time::sleep(SPACE_WATCH_PERIOD).await;
@@ -267,7 +272,8 @@ impl Capture {
         shoal_spawn::spawn_blocking(work).await.ok();
     }
 
-    /// Chooses the way. A volume with snapshots gets one at once, which also shortens the freeze for a later one.
+    /// Chooses the way. A volume with snapshots gets one at once, which also shortens the freeze
+    /// for a later one.
     async fn open(engine: &EngineHandle, request: &Request) -> Result<Self, CaptureError> {
         let Request { name, scratch, pause_max } = request;
         let volume = engine.volume_local(name).await?.filter(|volume| volume.is_on_disk);
@@ -483,8 +489,8 @@ impl Space {
 /// The store of a volume, and the free space below which a snapshot must go. Blocks.
 fn snapshot_reserve(home: &Path) -> Result<(Store, u64), EngineError> {
     let store = Store::open(home)?;
-    // Freeing a snapshot's space takes a moment, so the reserve is doubled. It is at most half of the free space, because
-    // a disk that is nearly full needs its backups too.
+    // Freeing a snapshot's space takes a moment, so the reserve is doubled. It is at most half of
+    // the free space, because a disk that is nearly full needs its backups too.
     let reserve_bytes = (store.room()?.reserve_bytes * 2).min(unpromised_bytes(&store)? / 2);
     Ok((store, reserve_bytes))
 }
@@ -502,7 +508,8 @@ async fn on_disk<T: Send + 'static>(
     done.map_err(|err| CaptureError::Disk { name: name.to_owned(), err })
 }
 
-/// Mounts a directory for reading. A task that swaps a directory for a link then leads the reader nowhere.
+/// Mounts a directory for reading. A task that swaps a directory for a link then leads the reader
+/// nowhere.
 fn show(from: &Path, to: &Path) -> io::Result<()> {
     let none = None::<&str>;
     let harmless = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MS_NOSYMFOLLOW;

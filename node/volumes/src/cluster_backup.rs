@@ -1,8 +1,8 @@
 //! The cluster's own state in a repository, with the images that no registry has.
 //!
-//! A snapshot is one tar file: `backup.key` and `cluster.bak`, as `shoal swarm restore --key-file` takes them, and then
-//! the entries of an image archive. It is streamed in both directions. So it needs no room on a manager's disk, and
-//! leaves nothing there that autolock would have to seal.
+//! A snapshot is one tar file: `backup.key` and `cluster.bak`, as `shoal swarm restore --key-file`
+//! takes them, and then the entries of an image archive. It is streamed in both directions. So it
+//! needs no room on a manager's disk, and leaves nothing there that autolock would have to seal.
 
 use crate::error::{Result, VolumeError};
 use crate::restic::{Content, Restic, Snapshot};

@@ -17,19 +17,20 @@ const COMMAND_TIME_MAX: Duration = Duration::from_secs(6 * 3600);
 /// The most that is repeated of a command's output.
 const OUTPUT_CHARS_MAX: usize = 500;
 
-/// Runs its argument so that a pipeline fails if any of its parts does. dash can do that only since 0.5.13, so bash
-/// stands in for it, with the same `echo`.
+/// Runs its argument so that a pipeline fails if any of its parts does. dash can do that only since
+/// 0.5.13, so bash stands in for it, with the same `echo`.
 const WITH_PIPEFAIL: &str = r#"
 if (set -o pipefail) 2>/dev/null; then exec /bin/sh -o pipefail -c "$1"; fi
 if command -v bash >/dev/null; then exec bash --posix -O xpg_echo -o pipefail -c "$1"; fi
 exec /bin/sh -c "$1"
 "#;
 
-/// Held from one command to the other. The second command of a backup that was given up would otherwise remove the dump
-/// of the next one.
+/// Held from one command to the other. The second command of a backup that was given up would
+/// otherwise remove the dump of the next one.
 pub(crate) type Turn = Arc<Mutex<()>>;
 
-/// The time between a policy's two commands. The second one also runs if the first has failed, or this is dropped.
+/// The time between a policy's two commands. The second one also runs if the first has failed, or
+/// this is dropped.
 pub(crate) struct Commands {
     reading: DropGuard,
     after: JoinHandle<Result<()>>,

@@ -32,7 +32,8 @@ pub(crate) struct Noted {
     pub(crate) report: VolumeReport,
     /// The moment of the node's standby copy.
     pub(crate) copied_at: Option<Instant>,
-    /// The report is not sent before the node has looked at its data and its copy. It would say that they are gone.
+    /// The report is not sent before the node has looked at its data and its copy. It would say
+    /// that they are gone.
     pub(crate) is_data_unknown: bool,
     pub(crate) is_copy_unknown: bool,
 }
@@ -77,7 +78,8 @@ impl Context {
         self.note(|noted| change(&mut noted.report));
     }
 
-    /// Reports the moment and the epoch of this node's newest whole standby copy, and the ids of its snapshots, the newest first.
+    /// Reports the moment and the epoch of this node's newest whole standby copy, and the ids of
+    /// its snapshots, the newest first.
     pub fn report_copy(&self, moment: Option<Instant>, epoch: Option<u64>, snapshots: Vec<u128>) {
         self.note(|noted| {
             noted.copied_at = moment;
@@ -128,7 +130,8 @@ impl Context {
         }
     }
 
-    /// Opens a stream from the holder to another node of the order, and waits until that node has accepted it.
+    /// Opens a stream from the holder to another node of the order, and waits until that node has
+    /// accepted it.
     ///
     /// # Errors
     /// The node can't be reached, or its own order does not agree yet.
@@ -137,8 +140,8 @@ impl Context {
         let unavailable = |why: &str| VolumeError::Unavailable(format!("node `{node_id}` {why}"));
         let peer = peer.ok_or_else(|| unavailable("has no known address"))?;
         if method == Method::VolumeSnapshot {
-            // Before any snapshot is sent, the volume is marked, so that after a reboot it stays closed until a manager
-            // confirms it.
+            // Before any snapshot is sent, the volume is marked, so that after a reboot it stays
+            // closed until a manager confirms it.
             self.engine.volume_confirm(&self.volume().name).await?;
         }
         let opening = async {

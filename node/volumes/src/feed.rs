@@ -47,7 +47,8 @@ impl Feed for VolumeFeed {
         let receiving = async {
             loop {
                 match receiver.recv::<VolumeOrders>().await {
-                    // A leader's first orders are from a linearizable read, so no stream brings older ones.
+                    // A leader's first orders are from a linearizable read, so no stream brings
+                    // older ones.
                     Ok(Some(VolumeOrders { volumes, .. })) => {
                         self.orders
                             .send_replace(Some(Arc::new(Received { stream: number, volumes })));
@@ -74,7 +75,8 @@ impl VolumeFeed {
         loop {
             let list = reports.borrow_and_update().values().filter_map(as_of_now).collect();
             is_found_due |= disk.borrow_and_update().has_changed();
-            // A disk that can't be read must not count as empty, so the leader goes on waiting for it.
+            // A disk that can't be read must not count as empty, so the leader goes on waiting for
+            // it.
             let found = if is_found_due { self.found().await } else { None };
             is_found_due &= found.is_none();
             if let Err(err) = sender.send(&VolumeReports { reports: list, found }).await {

@@ -33,7 +33,8 @@ async fn follow(context: &Context, former: &FormerData) {
     context.insist(move || await_removal(context, former.epoch).boxed()).await;
 }
 
-/// Tells the leader once the user has removed the data that was set aside, so that it is no longer listed.
+/// Tells the leader once the user has removed the data that was set aside, so that it is no longer
+/// listed.
 async fn await_removal(context: &Context, epoch: u64) -> Result<()> {
     let mut disk = context.engine.volume_found_changes();
     while context.engine.volume_find_aside(Stamp { epoch, ..context.stamp }).await?.is_some() {
@@ -71,8 +72,9 @@ async fn settle(context: &Context, former: &FormerData) -> Result<()> {
     Ok(())
 }
 
-/// Whether this is a preview's volume, and the preview has not made the local volume of its name. A volume takes over a
-/// directory that it finds in its first epoch, and one that is put in its place by hand.
+/// Whether this is a preview's volume, and the preview has not made the local volume of its name. A
+/// volume takes over a directory that it finds in its first epoch, and one that is put in its place
+/// by hand.
 pub(crate) async fn is_foreign(context: &Context) -> Result<bool> {
     let volume = context.volume();
     let Some(mark) = volume.labels.get(PREVIEW_LABEL) else { return Ok(false) };
@@ -83,8 +85,8 @@ pub(crate) async fn is_foreign(context: &Context) -> Result<bool> {
 /// Renames the volume that still has the name, if it is that data and not a new one of the user's.
 async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Result<Option<String>> {
     let volume = context.volume();
-    // The leader may have switched the volume to this data, and another operation may have replaced it before this node
-    // had put it in place. It is then still staged.
+    // The leader may have switched the volume to this data, and another operation may have replaced
+    // it before this node had put it in place. It is then still staged.
     let staged = context.engine.volume_staged().await?;
     if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(stamp)) {
         return Ok(Some(context.engine.volume_set_staged_aside(staged.operation).await?));

@@ -18,14 +18,16 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// The wait before a volume is measured. It doubles up to [`MEASURE_PERIOD_MAX`] while containers run on it.
+/// The wait before a volume is measured. It doubles up to [`MEASURE_PERIOD_MAX`] while containers
+/// run on it.
 const MEASURE_PERIOD_MIN: Duration = Duration::from_secs(2);
 const MEASURE_PERIOD_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// The wait is at least this many times as long as the last measurement.
 const MEASURE_REST_FACTOR: u32 = 200;
 
-/// A new size is reported once it differs by this part of the last one, because each report is a write to the store.
+/// A new size is reported once it differs by this part of the last one, because each report is a
+/// write to the store.
 const SIZE_STEP_DIVISOR: u64 = 20;
 
 /// How often a holder looks for data that it lacks, such as an image that did not mount.
@@ -51,7 +53,8 @@ async fn try_activate(context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Puts the new data in place, however long that takes. Whatever prevents it is reported to the user.
+/// Puts the new data in place, however long that takes. Whatever prevents it is reported to the
+/// user.
 pub(crate) async fn activate(context: &Context) {
     let mut retries = Retries::default();
     let mut failed = None;

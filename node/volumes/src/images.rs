@@ -1,7 +1,8 @@
 //! Keeps a volume's btrfs image large enough for its size, and reports where that fails.
 //!
-//! An image is made with room for random writes. Writes in large scattered batches can waste more, and snapshots add to
-//! that, so an image that runs short grows further while its files are within the size.
+//! An image is made with room for random writes. Writes in large scattered batches can waste more,
+//! and snapshots add to that, so an image that runs short grows further while its files are within
+//! the size.
 
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
@@ -17,7 +18,8 @@ use tokio::time::Instant;
 /// How often a holder looks at the free space of an image.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
-/// The files of an image that is short of room are measured for at most one part in so many of the time.
+/// The files of an image that is short of room are measured for at most one part in so many of the
+/// time.
 const MEASURE_REST_FACTOR: u32 = 20;
 
 /// The holder's part. It returns at once for a volume without an image.
@@ -53,8 +55,9 @@ pub(crate) async fn tend(context: &Context, local: &LocalVolume) {
     }
 }
 
-/// Grows an image to what `size_bytes` needs, and by a further step if it is short of room and `may_exceed` that. A disk
-/// without room is no error, because the image is as usable as before. Blocks.
+/// Grows an image to what `size_bytes` needs, and by a further step if it is short of room and
+/// `may_exceed` that. A disk without room is no error, because the image is as usable as before.
+/// Blocks.
 ///
 /// # Errors
 /// The image is gone.
@@ -75,7 +78,8 @@ pub(crate) fn enlarge(
     Ok((missing_bytes > 0).then_some(Shortage::TooSmall { missing_bytes }))
 }
 
-/// The snapshots of absent standbys are given up at twice the reserve, and all others at the reserve. Growth comes between.
+/// The snapshots of absent standbys are given up at twice the reserve, and all others at the
+/// reserve. Growth comes between.
 fn is_crowded(store: &Store) -> bool {
     store.room().is_ok_and(|room| room.free_bytes < room.reserve_bytes / 2 * 3)
 }

@@ -40,7 +40,8 @@ impl Retries {
 }
 
 impl Context {
-    /// Runs `job` for what `wanted` reads from the order, and drops it as soon as that changes. Ends with the order.
+    /// Runs `job` for what `wanted` reads from the order, and drops it as soon as that changes.
+    /// Ends with the order.
     pub(crate) async fn follow<'a, K: Clone + PartialEq>(
         &'a self,
         wanted: impl Fn(&VolumeOrder) -> Option<K>,
@@ -106,7 +107,8 @@ impl Context {
         Ok(self.engine.volume_stage(self.stage_of(operation)).await?)
     }
 
-    /// Removes what cancelled operations have staged for the next epoch, so that it can't be activated by mistake.
+    /// Removes what cancelled operations have staged for the next epoch, so that it can't be
+    /// activated by mistake.
     pub(crate) async fn unstage_rivals(&self, operation: OperationId) -> Result<()> {
         let stamp = Some(self.stage_of(operation).stamp);
         for staged in self.engine.volume_staged().await? {
@@ -117,7 +119,8 @@ impl Context {
         Ok(())
     }
 
-    /// The managers stop only tasks. Any other container would keep the volume closed for as long as it runs.
+    /// The managers stop only tasks. Any other container would keep the volume closed for as long
+    /// as it runs.
     pub(crate) fn refuse_other_containers(&self) -> Result<()> {
         let name = self.volume().name;
         match self.engine.volume_runs(&name).iter().find(|run| !run.is_task) {

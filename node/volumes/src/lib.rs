@@ -1,33 +1,34 @@
 //! A node's part in moving, copying, backing up and restoring the volumes of its cluster. See
 //! docs/explanations/volumes.md.
 //!
-//! The leader always sends complete orders, and the node answers with complete reports. Each order has one worker,
-//! which compares the order with the disk and does whatever is missing.
+//! The leader always sends complete orders, and the node answers with complete reports. Each order
+//! has one worker, which compares the order with the disk and does whatever is missing.
 //!
 //! # Modules
 //!
-//! * `feed` is the stream to the leader. `worker` runs the jobs for one volume: those of the `holder`, which has the
-//!   data, or those of the `target` of an operation.
+//! * `feed` is the stream to the leader. `worker` runs the jobs for one volume: those of the
+//!   `holder`, which has the data, or those of the `target` of an operation.
 //! * [`orders`] says what an order means for this node, in pure functions.
 //! * `moving` moves a volume's files to another node.
-//! * `copies` keeps standby copies by sending snapshots of btrfs. Its streams can also carry a move. `images` keeps the
-//!   btrfs image of a volume large enough.
-//! * `backup` makes backups with the program restic (`restic`). `round` backs several volumes up as of one instant, and
-//!   `retention` chooses the old backups to remove.
-//! * `restore` reads the backups that the leader has chosen. `rehearsal` tests a backup by restoring it to spare
-//!   volumes and running the user's command on them, in a container that is made like a task's.
+//! * `copies` keeps standby copies by sending snapshots of btrfs. Its streams can also carry a
+//!   move. `images` keeps the btrfs image of a volume large enough.
+//! * `backup` makes backups with the program restic (`restic`). `round` backs several volumes up as
+//!   of one instant, and `retention` chooses the old backups to remove.
+//! * `restore` reads the backups that the leader has chosen. `rehearsal` tests a backup by
+//!   restoring it to spare volumes and running the user's command on them, in a container that is
+//!   made like a task's.
 //!
 //! # What it never does
 //!
-//! This crate decides nothing, and in particular never chooses a holder. It has no file system, backup format or
-//! replication protocol of its own. It writes no credentials to disk.
+//! This crate decides nothing, and in particular never chooses a holder. It has no file system,
+//! backup format or replication protocol of its own. It writes no credentials to disk.
 //!
 //! # Invariants
 //!
 //! * Every step may be cut short and repeated.
 //! * Data is reported as present only once it is complete and synced.
-//! * Data that is replaced is first renamed, and is removed only when the leader orders it. Apart from that, the node
-//!   deletes only data that it has staged itself.
+//! * Data that is replaced is first renamed, and is removed only when the leader orders it. Apart
+//!   from that, the node deletes only data that it has staged itself.
 //! * restic and `btrfs receive` run in a sandbox.
 
 mod adoption;

@@ -1,12 +1,13 @@
 //! Moves a volume's files from its holder to the target, or into another layout on the same node.
 //!
-//! The holder makes passes while the tasks run, and a last one after they have stopped. Each pass has its own stream and
-//! sends only differences, so a break costs no more than a comparison. The holder keeps offering until its order ends,
-//! so neither side has to remember anything.
+//! The holder makes passes while the tasks run, and a last one after they have stopped. Each pass
+//! has its own stream and sends only differences, so a break costs no more than a comparison. The
+//! holder keeps offering until its order ends, so neither side has to remember anything.
 //!
-//! Between two volumes on btrfs a pass sends a snapshot ([`crate::copies::moves`]). Otherwise it compares the files, which
-//! reads all of each file that has changed. A move that can't go on with snapshots starts again with files, unless the
-//! tasks may be stopping already: then it fails, because they would wait for all of the data.
+//! Between two volumes on btrfs a pass sends a snapshot ([`crate::copies::moves`]). Otherwise it
+//! compares the files, which reads all of each file that has changed. A move that can't go on with
+//! snapshots starts again with files, unless the tasks may be stopping already: then it fails,
+//! because they would wait for all of the data.
 
 use crate::context::{Context, REASON_CHARS_MAX};
 use crate::copies::moves::{self, Outgoing};
@@ -45,7 +46,8 @@ const OFFER_PERIOD: Duration = Duration::from_secs(2);
 /// An operation fails after this many passes in a row that met trouble with the files.
 const FAILURES_MAX: u32 = 3;
 
-/// How long stopped tasks wait for a target that can't be reached, before they get their old data back.
+/// How long stopped tasks wait for a target that can't be reached, before they get their old data
+/// back.
 const STUCK_MAX: Duration = Duration::from_secs(10);
 
 /// The same while the tasks still run, as when a firewall keeps the two nodes apart.
@@ -54,11 +56,13 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(120);
 /// How long the target's order may lag behind the holder's before it refuses the last pass.
 const ORDER_LAG_MAX: Duration = Duration::from_secs(5);
 
-/// A move leaves this part of the target's disk to the tasks there, but no more than [`RESERVE_BYTES_MAX`].
+/// A move leaves this part of the target's disk to the tasks there, but no more than
+/// [`RESERVE_BYTES_MAX`].
 const RESERVE_DIVISOR: u64 = 50;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// What the holder wants to do on a stream. The answer is a `Result<bool, ReportedError>`: whether a pass follows.
+/// What the holder wants to do on a stream. The answer is a `Result<bool, ReportedError>`: whether
+/// a pass follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Offer {
     Early,
@@ -127,7 +131,8 @@ async fn send(
     loop {
         let began = Instant::now();
         let stepped = sending.step().await;
-        // A pass that ran for a long time before it broke has made progress, so the move does not count as stuck.
+        // A pass that ran for a long time before it broke has made progress, so the move does not
+        // count as stuck.
         attempts.stuck_since.take_if(|_| began.elapsed() > UNREACHABLE_MAX);
         if !attempts.go_on(context, operation, stepped).await {
             return;
@@ -146,7 +151,8 @@ pub(crate) async fn receive(
     let mut refusal = None;
     while let Some(stream) = streams.recv().await {
         let served = match serve(context, operation, stream, receiver.clone(), &mut refusal).await {
-            // After a passing error the target just waits for the next stream. It is the holder that tries again.
+            // After a passing error the target just waits for the next stream. It is the holder
+            // that tries again.
             Err(err) if !err.is_lasting() => continue,
             served => served,
         };
@@ -193,7 +199,8 @@ impl Attempts {
             return true;
         };
         self.failures += u32::from(err.is_lasting());
-        // A task that changes its files under a pass can cause errors that the next pass does not meet.
+        // A task that changes its files under a pass can cause errors that the next pass does not
+        // meet.
         let is_hopeless = match &err {
             VolumeError::Disk { err, .. } => {
                 matches!(err.kind(), ErrorKind::StorageFull | ErrorKind::Unsupported)
@@ -246,7 +253,8 @@ impl Sending<'_> {
         if self.is_settled || gains_little || self.passes >= EARLY_PASSES_MAX {
             self.is_settled = true;
             self.offer_settled().await?;
-            // The tasks may stop much later, if they wait for another volume. The difference stays small meanwhile.
+            // The tasks may stop much later, if they wait for another volume. The difference stays
+            // small meanwhile.
             drop(tokio::time::timeout(OFFER_PERIOD, context.until(is_finishing)).await);
         }
         Ok(())
@@ -287,7 +295,8 @@ impl Sending<'_> {
         Ok(())
     }
 
-    /// The next pass carries what was written during this one, so the passes are settled once they stop getting shorter.
+    /// The next pass carries what was written during this one, so the passes are settled once they
+    /// stop getting shorter.
     async fn send_snapshot(&mut self, outgoing: &Outgoing, pass: Pass) -> Result<bool> {
         let began = Instant::now();
         let offer = if pass == Pass::Last { Offer::LastSnapshot } else { Offer::EarlySnapshot };
@@ -455,8 +464,8 @@ async fn accept(context: &Context, id: OperationId, offer: Offer) -> Result<Opti
         Offer::Last | Offer::LastSnapshot if staged.is_sealed => {
             context.report_progress(id, Progress::Finished)
         }
-        // An early pass for sealed data means that the cluster was restored from a backup. The tasks may have run since
-        // the data was sealed.
+        // An early pass for sealed data means that the cluster was restored from a backup. The
+        // tasks may have run since the data was sealed.
         Offer::Early | Offer::EarlySnapshot | Offer::Settled if staged.is_sealed => {
             return Err(VolumeError::Failed("the cluster was restored during the move".to_owned()));
         }

@@ -1,7 +1,7 @@
 //! What an order means for the node that gets it.
 //!
-//! These are pure functions of the order and of what is on the disk. The workers act on them, and so do the nodes of
-//! the simulation, which have no files.
+//! These are pure functions of the order and of what is on the disk. The workers act on them, and
+//! so do the nodes of the simulation, which have no files.
 
 use shoal_engine::{Gate, Stamp};
 use shoal_model::rpc::Method;
@@ -78,16 +78,19 @@ pub fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool {
     }
 }
 
-/// Whether the holder's local volume of that name, whose stamp is `found`, is the data of the present epoch.
+/// Whether the holder's local volume of that name, whose stamp is `found`, is the data of the
+/// present epoch.
 pub fn is_present_data(volume: &Volume, found: Option<Stamp>) -> bool {
     match found.filter(|found| found.volume_id == volume.id) {
-        // The stamp can have a later epoch than the order, if the cluster was restored from a backup.
+        // The stamp can have a later epoch than the order, if the cluster was restored from a
+        // backup.
         Some(found) => {
             found.epoch == volume.epoch || (found.epoch > volume.epoch && !is_activating(volume))
         }
-        // Data without a stamp is accepted in the first epoch, where it is whatever the first task found, and in a later
-        // one if it may have been put back by hand. It is never accepted while standby copies exist, because a volume that
-        // somebody has made anew would overwrite them.
+        // Data without a stamp is accepted in the first epoch, where it is whatever the first task
+        // found, and in a later one if it may have been put back by hand. It is never accepted
+        // while standby copies exist, because a volume that somebody has made anew would overwrite
+        // them.
         None => {
             let is_settled = volume.status.operation.is_none() && !volume.status.awaits_data;
             (volume.epoch == 1 || is_settled) && volume.whole_copies().next().is_none()
@@ -95,10 +98,11 @@ pub fn is_present_data(volume: &Volume, found: Option<Stamp>) -> bool {
     }
 }
 
-/// Whether the local volume of that name, whose stamp is `found`, is this former data and not a new volume of the user's.
+/// Whether the local volume of that name, whose stamp is `found`, is this former data and not a new
+/// volume of the user's.
 pub fn is_former_data(volume: &Volume, former: &FormerData, found: Option<Stamp>) -> bool {
-    // Data of the first epoch has no stamp if its node died before its first order. Taking unstamped data for it is a
-    // guess, so that is allowed only for data that is kept.
+    // Data of the first epoch has no stamp if its node died before its first order. Taking
+    // unstamped data for it is a guess, so that is allowed only for data that is kept.
     let may_lack_stamp = former.epoch == 1
         && former.fate == Fate::Keep
         && former.aside_as.is_none()
@@ -107,7 +111,8 @@ pub fn is_former_data(volume: &Volume, former: &FormerData, found: Option<Stamp>
     found.map_or(may_lack_stamp, |found| found == stamp)
 }
 
-/// Whether the node `own` must keep what it has staged for `operation`. `sealed` is the stamp of that data, if it is whole.
+/// Whether the node `own` must keep what it has staged for `operation`. `sealed` is the stamp of
+/// that data, if it is whole.
 pub fn needs_staged(
     volume: &Volume,
     own: NodeId,

@@ -36,7 +36,8 @@ impl Pipe {
             Err(_) if pipe.is_broken => Err(VolumeError::Stream(StreamError::Truncated)),
             Err(err) => Err(err),
             Ok(value) => {
-                // A failure is ignored, because the peer repeats a pass whose last bytes it has not received.
+                // A failure is ignored, because the peer repeats a pass whose last bytes it has not
+                // received.
                 drop(wait(&pipe.runtime, &pipe.cancel, pipe.write.shutdown()));
                 Ok(value)
             }

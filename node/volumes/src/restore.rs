@@ -1,4 +1,5 @@
-//! Reads backups of volumes: their list, a whole one for a restore, or one file. The leader says which.
+//! Reads backups of volumes: their list, a whole one for a restore, or one file. The leader says
+//! which.
 
 use crate::backup::{BACKUP, ID, NAME, TAG, open};
 use crate::context::Context;
@@ -64,8 +65,8 @@ impl Space {
     }
 }
 
-/// Returns once less than `reserve_bytes` are free. The size that a repository states for a backup may be wrong, and
-/// running databases need the remaining space more than a restore does.
+/// Returns once less than `reserve_bytes` are free. The size that a repository states for a backup
+/// may be wrong, and running databases need the remaining space more than a restore does.
 pub(crate) async fn crowded(data_root: &Path, reserve_bytes: u64) {
     while Space::of(data_root).is_none_or(|disk| disk.free_bytes >= reserve_bytes) {
         sleep(SPACE_WATCH_PERIOD).await;

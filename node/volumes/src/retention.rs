@@ -1,7 +1,8 @@
 //! Which old backups are removed.
 //!
-//! The counts mean what they mean to `restic forget`. But that judges each volume by itself, and by the time of its newest
-//! snapshot. It would split the instants of a group, and let a wrong date push good backups out.
+//! The counts mean what they mean to `restic forget`. But that judges each volume by itself, and by
+//! the time of its newest snapshot. It would split the instants of a group, and let a wrong date
+//! push good backups out.
 
 use crate::restic::{Restic, Snapshot};
 use futures_util::future::try_join_all;
@@ -17,7 +18,8 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The key of the tag with the id of the backup, on snapshots that are of one instant with all others that have it.
+/// The key of the tag with the id of the backup, on snapshots that are of one instant with all
+/// others that have it.
 pub(crate) const INSTANT: &str = "instant";
 /// The key of the tags with the names of the other volumes of the group.
 pub(crate) const WITH: &str = "with";
@@ -28,7 +30,8 @@ const DAY_SECONDS: i64 = 24 * 3600;
 /// After the clock was set by more than [`CLOCK_ERROR_MAX`], no backup is removed for this long.
 const PAUSE_AFTER_JUMP: Duration = Duration::from_secs(24 * 3600);
 
-/// There is one wall clock, so the backups of volumes and those of the cluster share what is known about it.
+/// There is one wall clock, so the backups of volumes and those of the cluster share what is known
+/// about it.
 static CLOCK: Mutex<ClockWatch> = Mutex::new(ClockWatch::new(CLOCK_ERROR_MAX));
 static FIRST_LOOK: LazyLock<Instant> = LazyLock::new(Instant::now);
 
@@ -71,7 +74,8 @@ struct Entry {
     instant: Option<String>,
 }
 
-/// Whether the wall clock has jumped lately. The daemon calls this at its start too, to have a reading to compare with.
+/// Whether the wall clock has jumped lately. The daemon calls this at its start too, to have a
+/// reading to compare with.
 pub(crate) fn is_clock_in_doubt() -> bool {
     let elapsed = FIRST_LOOK.elapsed();
     let mut clock = CLOCK.lock();
@@ -79,7 +83,8 @@ pub(crate) fn is_clock_in_doubt() -> bool {
     clock.since_jump(elapsed).is_some_and(|steady| steady < PAUSE_AFTER_JUMP)
 }
 
-/// Decides for each series of a group. `leader_time` is a recent time by another clock than this node's.
+/// Decides for each series of a group. `leader_time` is a recent time by another clock than this
+/// node's.
 pub(crate) async fn choose(
     group: &[Series<'_>],
     is_whole_group: bool,
@@ -161,7 +166,8 @@ impl Series<'_> {
         Ok(History { entries, keep: self.rules(), spared: &self.spared, is_live: self.is_live })
     }
 
-    /// Pruning reads all trees and locks all writers out, so it is done once a day, and again after trouble.
+    /// Pruning reads all trees and locks all writers out, so it is done once a day, and again after
+    /// trouble.
     fn is_pruning_due(&self, now: Timestamp) -> bool {
         let Some(last) = &self.earlier.last_success else { return false };
         let had_trouble = last.made.warning.is_some() && self.earlier.shrinkage.is_none();
@@ -177,8 +183,9 @@ impl Entry {
 
 /// The ids of the snapshots to remove, for each history. Ages count up to `recently`.
 ///
-/// An instant stays in all volumes if one of them keeps it. The counts are also applied to the whole instants alone, so
-/// that backups which have worked for only some volumes don't push those out.
+/// An instant stays in all volumes if one of them keeps it. The counts are also applied to the
+/// whole instants alone, so that backups which have worked for only some volumes don't push those
+/// out.
 fn unkept(
     group: &[History<'_>],
     is_whole_group: bool,
@@ -201,8 +208,8 @@ fn unkept(
                 || entry.is_from_future(now)
                 || recently.since(entry.at) < all_for
                 || spared.iter().any(|start| entry.id.starts_with(start))
-                // If a volume of the group is missing, it is unknown which instants that volume keeps. So all instants are
-                // kept.
+                // If a volume of the group is missing, it is unknown which instants that volume
+                // keeps. So all instants are kept.
                 || (!is_whole_group && entry.instant.is_some())
         }));
         let real = entries.iter().rev().filter(|entry| !entry.is_from_future(now));
@@ -261,8 +268,8 @@ mod tests {
         all_for: Some(Duration::ZERO),
     };
 
-    /// Each volume's backups are their ages in minutes, the oldest first. `*` marks an instant, and `!` one that is spared.
-    /// It is noon on a Thursday. Returns those that are removed.
+    /// Each volume's backups are their ages in minutes, the oldest first. `*` marks an instant, and
+    /// `!` one that is spared. It is noon on a Thursday. Returns those that are removed.
     fn removed(group: &[(Retention, &str)], is_whole_group: bool) -> Vec<String> {
         let now = Timestamp::from_seconds(700 * DAY_SECONDS + DAY_SECONDS / 2);
         let id = |volume: usize, word: &str| format!("{volume}:{word}");

@@ -1,8 +1,9 @@
 //! Backs the volumes of a group up at one instant.
 //!
-//! The worker of each volume opens its own repository and uploads its own files. What the volumes must do together is done
-//! by a *round*, a task that lives as long as any of their backups: it runs the first commands, takes all files under one
-//! freeze, and removes old backups at the end. It waits only briefly for a volume whose repository hangs.
+//! The worker of each volume opens its own repository and uploads its own files. What the volumes
+//! must do together is done by a *round*, a task that lives as long as any of their backups: it
+//! runs the first commands, takes all files under one freeze, and removes old backups at the end.
+//! It waits only briefly for a volume whose repository hangs.
 
 use crate::capture::{self, Capture};
 use crate::commands::{Commands, Turn};
@@ -27,9 +28,11 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// How long the volumes whose repositories are ready wait for another. That one is then backed up by itself.
+/// How long the volumes whose repositories are ready wait for another. That one is then backed up
+/// by itself.
 const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(30);
-/// How long the report of a finished backup waits for the other uploads, and so for the removal of old backups.
+/// How long the report of a finished backup waits for the other uploads, and so for the removal of
+/// old backups.
 const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The rounds on one node.
@@ -39,7 +42,8 @@ pub(crate) struct Rounds {
     running: Arc<Mutex<BTreeMap<OperationId, Weak<Round>>>>,
 }
 
-/// A volume's membership in a round. Once it is dropped, the other volumes no longer wait for this one.
+/// A volume's membership in a round. Once it is dropped, the other volumes no longer wait for this
+/// one.
 pub(crate) struct Seat {
     engine: EngineHandle,
     /// The names of all volumes of the group that have backups.
@@ -89,7 +93,8 @@ struct Arrival {
 struct Upload {
     /// `None`: it has failed.
     made: Option<MadeBackup>,
-    /// Takes the trouble with removing old backups. The report of the backup waits until this is used or dropped.
+    /// Takes the trouble with removing old backups. The report of the backup waits until this is
+    /// used or dropped.
     warnings: Option<oneshot::Sender<Vec<String>>>,
 }
 
@@ -98,7 +103,8 @@ impl Rounds {
         Self { engine, running: Arc::default() }
     }
 
-    /// Takes the volume's seat in the round of the backup `id`, which begins with the first such call.
+    /// Takes the volume's seat in the round of the backup `id`, which begins with the first such
+    /// call.
     pub(crate) fn join(&self, id: OperationId, volume: &Volume, others: &[GroupMember]) -> Seat {
         let backed_up = others.iter().filter(|other| other.has_backups);
         let group: Vec<_> =
@@ -115,7 +121,8 @@ impl Rounds {
 }
 
 impl Seat {
-    /// Returns when the first commands have run and the files are taken. The seat must be kept until the backup ends.
+    /// Returns when the first commands have run and the files are taken. The seat must be kept
+    /// until the backup ends.
     pub(crate) async fn take(&mut self, member: Member) -> Result<Taken> {
         let volume_id = member.volume.id;
         let (taken, taking) = oneshot::channel();
@@ -135,7 +142,8 @@ impl Seat {
 }
 
 impl Receipt {
-    /// Waits for the removal of old backups unless the other uploads take long, and returns the trouble with that.
+    /// Waits for the removal of old backups unless the other uploads take long, and returns the
+    /// trouble with that.
     pub(crate) async fn hand_in(self, made: Option<MadeBackup>) -> Vec<String> {
         let (warnings, removal) = oneshot::channel();
         drop(self.0.send(Upload { made, warnings: Some(warnings) }));
@@ -264,7 +272,8 @@ async fn remove_old(ended: Vec<(Member, Upload)>, is_whole_group: bool) {
         leader_time = leader_time.max(earlier.handled_until);
     }
     let removals = retention::choose(&all, is_whole_group, leader_time).await;
-    // A removal locks its repository, so there is one for each. None waits for that of another repository.
+    // A removal locks its repository, so there is one for each. None waits for that of another
+    // repository.
     let mut repositories: Vec<(&Restic, retention::Removal, Vec<_>)> = Vec::new();
     for ((series, removal), reply) in all.iter().zip(removals).zip(replies) {
         let location = series.restic.location();

@@ -67,7 +67,8 @@ struct Worker {
 impl VolumeSupervisor {
     /// A supervisor that only removes leftovers before [`Self::run`].
     ///
-    /// `runtime` makes the containers of rehearsals. It must not share its directory of secrets with that of the agent.
+    /// `runtime` makes the containers of rehearsals. It must not share its directory of secrets
+    /// with that of the agent.
     pub fn new(engine: EngineHandle, runtime: EngineRuntime) -> Self {
         crate::retention::is_clock_in_doubt();
         let data_root = engine.options().data_root.clone();
@@ -109,7 +110,8 @@ impl VolumeSupervisor {
         })
     }
 
-    /// Makes all volumes ordinary local ones, because the node has left its cluster. No data is deleted.
+    /// Makes all volumes ordinary local ones, because the node has left its cluster. No data is
+    /// deleted.
     pub async fn release(&self) {
         self.engine.volume_confirm_stamps(BTreeSet::new());
         if let Err(err) = self.engine.volume_release(BTreeSet::new()).await {
@@ -199,8 +201,8 @@ impl Crew {
         }
     }
 
-    /// Makes the data of removed records ordinary local volumes. Both orders must be from one leader: another one may
-    /// never have known the volume.
+    /// Makes the data of removed records ordinary local volumes. Both orders must be from one
+    /// leader: another one may never have known the volume.
     async fn unstamp_forgotten(&self, before: &Received, after: &Received) {
         let known: BTreeSet<VolumeId> = after.volumes.iter().map(|order| order.volume.id).collect();
         for volume in held(before, self.node_id).filter(|volume| !known.contains(&volume.id)) {

@@ -1,4 +1,5 @@
-//! Removes staged data and standby copies that the orders don't need. It does nothing before there are orders.
+//! Removes staged data and standby copies that the orders don't need. It does nothing before there
+//! are orders.
 
 use crate::copies::Forgetter;
 use crate::error::Result;
@@ -37,7 +38,8 @@ impl Tidy {
 
     async fn staged(&self) -> Result<()> {
         for staged in self.engine.volume_staged().await? {
-            // The orders are read after the list, so they are at least as new as those that anything was staged for.
+            // The orders are read after the list, so they are at least as new as those that
+            // anything was staged for.
             let Some(orders) = self.newest() else { break };
             let sealed = staged.stamp.filter(|_| staged.is_sealed);
             let mut volumes = orders.volumes.iter().map(|order| &order.volume);
@@ -51,8 +53,8 @@ impl Tidy {
     async fn copies(&mut self) -> Result<()> {
         let Some(orders) = self.newest() else { return Ok(()) };
         if self.forgetter.0 != orders.stream {
-            // The forgetter starts over with each new stream, whose leader may belong to a cluster that was restored from
-            // an older backup.
+            // The forgetter starts over with each new stream, whose leader may belong to a cluster
+            // that was restored from an older backup.
             self.forgetter = (orders.stream, Forgetter::new());
         }
         let volumes = orders.volumes.iter().map(|order| &order.volume);

@@ -26,7 +26,8 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
     let is_holder = context.volume().node_id == own;
     let data = async {
         if context.volume().status.doubt.is_some() {
-            // The cluster's record of this volume may be wrong, so the data is not stamped, opened, copied or removed.
+            // The cluster's record of this volume may be wrong, so the data is not stamped, opened,
+            // copied or removed.
             context.note_looked_at_data();
         } else if context.volume().status.is_discarded {
             // The data is no longer held, so there is nothing to report but its removal.
@@ -78,7 +79,8 @@ async fn stage(context: &Context, inbox: &Inbox, operation: OperationId, source:
     }
 }
 
-/// Receives on one stream at a time. The holder opens a new one only when it has given the old one up.
+/// Receives on one stream at a time. The holder opens a new one only when it has given the old one
+/// up.
 async fn receive_snapshots(context: &Context, inbox: &Inbox) {
     let mut streams = inbox.snapshots.lock().await;
     let mut next = streams.recv().await;

@@ -1,8 +1,8 @@
 //! The interfaces of a container.
 //!
-//! A container's address is a /32 (and a /128) without neighbours: everything it sends goes to its router, whose
-//! hardware address is fixed, and every host is that router. So there is no ARP and no neighbour discovery, neither
-//! inside nor outside.
+//! A container's address is a /32 (and a /128) without neighbours: everything it sends goes to its
+//! router, whose hardware address is fixed, and every host is that router. So there is no ARP and
+//! no neighbour discovery, neither inside nor outside.
 
 use super::error::ApplyError;
 use super::interface::InterfaceSpec;
@@ -20,7 +20,8 @@ use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-/// Creates the interfaces in the host's and the container's namespace. After a failure, some may be left behind.
+/// Creates the interfaces in the host's and the container's namespace. After a failure, some may be
+/// left behind.
 pub(super) async fn make(
     kernel: &Kernel,
     netns_path: &Path,
@@ -60,10 +61,12 @@ async fn make_pair(
 ) -> Result<(), ApplyError> {
     let netlink = kernel.netlink();
     if let Some(index) = index_of(netlink, &spec.host_link).await? {
-        // The link is from the container's last run. Its namespace is gone, but the kernel is still cleaning up.
+        // The link is from the container's last run. Its namespace is gone, but the kernel is still
+        // cleaning up.
         delete(netlink, &spec.host_link, index).await?;
     }
-    // The inner end is created in the container's namespace under its final name, which saves a move and a rename.
+    // The inner end is created in the container's namespace under its final name, which saves a
+    // move and a rename.
     let peer = LinkMessageBuilder::<LinkUnspec>::new()
         .name(spec.name.clone())
         .mtu(spec.mtu)
@@ -104,7 +107,8 @@ async fn configure(inside: &Handle, spec: &InterfaceSpec) -> Result<(), ApplyErr
         let bits = if address.is_ipv4() { 32 } else { 128 };
         let mut add = inside.address().add(index, address, bits);
         if address.is_ipv6() {
-            // The address can't be a duplicate, and the container must not wait for duplicate detection.
+            // The address can't be a duplicate, and the container must not wait for duplicate
+            // detection.
             let no_detection = AddressAttribute::Flags(AddressFlags::Nodad);
             add.message_mut().attributes.push(no_detection);
         }
@@ -125,8 +129,8 @@ async fn configure(inside: &Handle, spec: &InterfaceSpec) -> Result<(), ApplyErr
     Ok(())
 }
 
-/// Recreates a container's outbound and return routes: the interface that they used may be gone, and the routes with
-/// it.
+/// Recreates a container's outbound and return routes: the interface that they used may be gone,
+/// and the routes with it.
 pub(super) async fn lead_out(
     netns_path: &Path,
     interfaces: &[InterfaceSpec],
@@ -148,7 +152,8 @@ pub(super) async fn lead_out(
     Ok(())
 }
 
-/// The routes to the router, to the network through it, and the default route if this interface carries it.
+/// The routes to the router, to the network through it, and the default route if this interface
+/// carries it.
 fn routes_inside(spec: &InterfaceSpec, gateway: IpAddr, net: IpNet) -> Vec<Route> {
     const MAIN: u32 = 254;
     let device = spec.name.clone();

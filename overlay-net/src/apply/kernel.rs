@@ -1,4 +1,5 @@
-//! Reads the kernel's links, addresses, routes, neighbours and rules, and changes those that differ from the plan.
+//! Reads the kernel's links, addresses, routes, neighbours and rules, and changes those that differ
+//! from the plan.
 
 use super::diff::Difference;
 use super::error::ApplyError;
@@ -73,8 +74,8 @@ impl Kernel {
         &self.netlink
     }
 
-    /// Brings links, addresses, routes, neighbours and rules in line with the plan, and returns the number of changes.
-    /// Items for a device that does not exist yet wait for the next call.
+    /// Brings links, addresses, routes, neighbours and rules in line with the plan, and returns the
+    /// number of changes. Items for a device that does not exist yet wait for the next call.
     pub(super) async fn apply(&self, plan: &Plan) -> Result<usize, ApplyError> {
         if plan.mesh.is_some() || !plan.host_links.is_empty() {
             settings::prepare_host(plan.ipv6)?;
@@ -163,7 +164,8 @@ impl Kernel {
         Ok(devices)
     }
 
-    /// Sets up the tunnel device. It contains the node's mesh address, so it is recreated when that address changes.
+    /// Sets up the tunnel device. It contains the node's mesh address, so it is recreated when that
+    /// address changes.
     async fn tunnel(&self, plan: &Plan) -> Result<usize, ApplyError> {
         let name = plan.names.tunnel.as_str();
         let mtu = plan.mesh_mtu.saturating_sub(TUNNEL_OVERHEAD);
@@ -362,7 +364,8 @@ impl Kernel {
         let difference = Difference::between(&known, &wanted);
         let is_changed = |old: &Route| difference.missing.iter().any(|new| new.is_way_of(old));
         for route in &difference.excess {
-            // A route whose MTU alone changes is not deleted, because there must be no moment without it.
+            // A route whose MTU alone changes is not deleted, because there must be no moment
+            // without it.
             if let Some(message) = now.get(route).filter(|_| !is_changed(route)) {
                 let deleted = self.netlink.route().del(message.clone()).execute().await;
                 gone_is_fine(deleted, "remove the route", &route.destination.to_string())?;
@@ -384,7 +387,8 @@ impl Kernel {
         Ok(difference.len())
     }
 
-    /// Syncs the routing rules. One rule lets packets without our marks skip the others, so that they cost nothing.
+    /// Syncs the routing rules. One rule lets packets without our marks skip the others, so that
+    /// they cost nothing.
     async fn rules(&self, plan: &Plan) -> Result<usize, ApplyError> {
         let mut now = BTreeMap::new();
         for (ipv6, version) in [(false, IpVersion::V4), (true, IpVersion::V6)] {
@@ -562,7 +566,8 @@ fn fdb_entry_of(message: &NeighbourMessage) -> Option<FdbEntry> {
     Some(FdbEntry { mac: mac?, node: node? })
 }
 
-/// A route with our origin. If its device is not ours, or we would not create it that way, it matches no wanted route.
+/// A route with our origin. If its device is not ours, or we would not create it that way, it
+/// matches no wanted route.
 fn route_of(message: &RouteMessage, devices: &Devices) -> Option<Route> {
     let unspecified = match message.header.address_family {
         AddressFamily::Inet => IpAddr::V4(Ipv4Addr::UNSPECIFIED),

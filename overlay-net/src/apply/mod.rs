@@ -1,10 +1,11 @@
 //! Applies a plan to the kernel.
 //!
-//! [`DataPlane`] owns the packet filter's table, the tunnel, and every route, neighbour and rule of the overlay on one
-//! host. Links, routes and their like are read from the kernel each time and compared as sets; of the packet filter the
-//! last model is kept, and replaced as a whole when it is not known to be in force. Applying twice changes nothing.
-//! A change of services and tasks alone is applied without looking at the others.
-//! Only objects with our tag or our origin are ever removed.
+//! [`DataPlane`] owns the packet filter's table, the tunnel, and every route, neighbour and rule of
+//! the overlay on one host. Links, routes and their like are read from the kernel each time and
+//! compared as sets; of the packet filter the last model is kept, and replaced as a whole when it
+//! is not known to be in force. Applying twice changes nothing. A change of services and tasks
+//! alone is applied without looking at the others. Only objects with our tag or our origin are ever
+//! removed.
 
 mod attach;
 mod diff;
@@ -129,14 +130,17 @@ struct InForce {
     ipv6: bool,
     /// The flow targets of the last plan, or `None` before the first one.
     flow_targets: Option<plan::FlowTargets>,
-    /// The counter of UDP flows before the last walk over the connections, if that walk found no such flow.
+    /// The counter of UDP flows before the last walk over the connections, if that walk found no
+    /// such flow.
     idle_udp_count: Option<u64>,
-    /// The destinations of the UDP flows that were not balanced, if there was a walk since the last whole plan.
+    /// The destinations of the UDP flows that were not balanced, if there was a walk since the last
+    /// whole plan.
     direct_udp: Option<BTreeSet<IpAddr>>,
 }
 
 impl DataPlane {
-    /// Opens the data plane of the network namespace that the calling thread is in. Touches nothing yet.
+    /// Opens the data plane of the network namespace that the calling thread is in. Touches nothing
+    /// yet.
     ///
     /// Must be called within a tokio runtime.
     ///
@@ -164,7 +168,8 @@ impl DataPlane {
         })
     }
 
-    /// Makes it follow the host's firewall before it writes its whole table, as it does after `nft flush ruleset`.
+    /// Makes it follow the host's firewall before it writes its whole table, as it does after
+    /// `nft flush ruleset`.
     pub fn behind(self, firewall: Option<FirewallController>) -> Self {
         Self { firewall, ..self }
     }
@@ -207,7 +212,8 @@ impl DataPlane {
         plan::peers(&self.input(view, &Attached::new()))
     }
 
-    /// Brings the kernel in line with the view. Failed steps are retried by the next call, and don't stop the others.
+    /// Brings the kernel in line with the view. Failed steps are retried by the next call, and
+    /// don't stop the others.
     ///
     /// # Errors
     /// The first failure.
@@ -218,8 +224,8 @@ impl DataPlane {
         let mut report = Report::default();
         (in_force.is_whole, in_force.ipv6) = (false, plan.ipv6);
         in_force.direct_udp = None;
-        // Routes first, then the rules that send traffic over them. No connection is forgotten before both are in
-        // force.
+        // Routes first, then the rules that send traffic over them. No connection is forgotten
+        // before both are in force.
         let linked = self.kernel.apply(&plan).await;
         let filtered = self.apply_filter(&mut in_force, &plan).await;
         report.filter_changed = filtered?;
@@ -227,7 +233,8 @@ impl DataPlane {
         in_force.is_whole = true;
         let mut forget = plan.flow_targets.forgotten_since(in_force.flow_targets.as_ref());
         if !view.siblings.is_empty() {
-            // A network that no longer concerns this node may still carry the connections of a sibling.
+            // A network that no longer concerns this node may still carry the connections of a
+            // sibling.
             let networks = before.state.networks.values();
             for left in networks.filter(|network| !view.state.networks.contains_key(&network.id)) {
                 forget.spare(&left.subnets);
@@ -239,8 +246,9 @@ impl DataPlane {
         Ok(report)
     }
 
-    /// Like [`Self::apply`], at a cost that follows the services and tasks that differ from the last view. Returns
-    /// `None` if that is not enough: more has changed, or the kernel is not as expected. The caller then applies all.
+    /// Like [`Self::apply`], at a cost that follows the services and tasks that differ from the
+    /// last view. Returns `None` if that is not enough: more has changed, or the kernel is not as
+    /// expected. The caller then applies all.
     ///
     /// # Errors
     /// Stale connections could not be deleted.
@@ -278,12 +286,13 @@ impl DataPlane {
         Ok(Some(report))
     }
 
-    /// Deletes stale conntrack entries. Walking all entries is costly on a busy node, so for a backend that has only
-    /// left the rotation the walk is skipped unless there are UDP flows.
+    /// Deletes stale conntrack entries. Walking all entries is costly on a busy node, so for a
+    /// backend that has only left the rotation the walk is skipped unless there are UDP flows.
     ///
-    /// For a new virtual address it is skipped unless the last walk saw a flow to that address. None can have begun
-    /// since: the address was in no lease, so it had no route, and the kernel tracks no packet that it can't deliver.
-    /// Routes change only with a whole plan, or with that of a sibling.
+    /// For a new virtual address it is skipped unless the last walk saw a flow to that address.
+    /// None can have begun since: the address was in no lease, so it had no route, and the kernel
+    /// tracks no packet that it can't deliver. Routes change only with a whole plan, or with that
+    /// of a sibling.
     async fn forget(
         &self,
         in_force: &mut InForce,
@@ -382,8 +391,8 @@ impl DataPlane {
         spawn_blocking(commit).await?.map_err(ApplyError::Filter)
     }
 
-    /// Gives a container its interfaces: addresses, routes and neighbours inside; routes, neighbours and the right to
-    /// send outside.
+    /// Gives a container its interfaces: addresses, routes and neighbours inside; routes,
+    /// neighbours and the right to send outside.
     ///
     /// # Errors
     /// When the kernel refuses; nothing is left then.
@@ -409,7 +418,8 @@ impl DataPlane {
         Ok(())
     }
 
-    /// Makes a container that is attached have exactly these interfaces. Those that it has already are not touched.
+    /// Makes a container that is attached have exactly these interfaces. Those that it has already
+    /// are not touched.
     ///
     /// # Errors
     /// When the kernel refuses; no new interface is left then.
@@ -448,7 +458,8 @@ impl DataPlane {
         Err(err)
     }
 
-    /// Lets the container send through the packet filter. This precedes its links, so no packet counts as spoofed.
+    /// Lets the container send through the packet filter. This precedes its links, so no packet
+    /// counts as spoofed.
     async fn admit(
         &self,
         container: ContainerId,
@@ -519,8 +530,8 @@ impl DataPlane {
         Ok(())
     }
 
-    /// Adopts the current attachments after a daemon restart, and removes the links of other containers. Creates
-    /// nothing.
+    /// Adopts the current attachments after a daemon restart, and removes the links of other
+    /// containers. Creates nothing.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -556,7 +567,8 @@ impl DataPlane {
             .collect())
     }
 
-    /// Removes the whole overlay from the kernel, except for the mesh device, which belongs to the mesh.
+    /// Removes the whole overlay from the kernel, except for the mesh device, which belongs to the
+    /// mesh.
     ///
     /// # Errors
     /// The first failure; the rest is removed all the same.
@@ -578,7 +590,8 @@ impl DataPlane {
     }
 }
 
-/// Returns once the table is found missing, as after `nft flush ruleset`. `looks` says when to look.
+/// Returns once the table is found missing, as after `nft flush ruleset`. `looks` says when to
+/// look.
 pub(crate) async fn table_lost(
     table: &str,
     looks: &mut tokio::time::Interval,

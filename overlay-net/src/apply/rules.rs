@@ -1,4 +1,5 @@
-//! The host's routing rules as netlink messages. A rule's priority shows which member it belongs to.
+//! The host's routing rules as netlink messages. A rule's priority shows which member it belongs
+//! to.
 
 use crate::plan::{MarkRule, MemberIndex, OUTGOING_MARKS, PROTOCOL, Sender};
 use ipnet::IpNet;

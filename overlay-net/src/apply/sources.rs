@@ -1,13 +1,15 @@
-//! Source routing inside a container, so that replies leave by the interface that received the request.
+//! Source routing inside a container, so that replies leave by the interface that received the
+//! request.
 //!
-//! A client of a published port is in none of the container's networks, so the reply would take the default route. With
-//! several networks, or without a default route, that is not the interface that received the request, and the reply
-//! would count as spoofed. So each interface has a routing table inside the container, and rules send traffic from the
-//! interface's addresses to that table.
+//! A client of a published port is in none of the container's networks, so the reply would take the
+//! default route. With several networks, or without a default route, that is not the interface that
+//! received the request, and the reply would count as spoofed. So each interface has a routing
+//! table inside the container, and rules send traffic from the interface's addresses to that table.
 //!
-//! The rules exempt traffic that the main table routes correctly, whether the sender has named its address or not: to
-//! an address's own network, and from the way out to the world. The kernel keeps what it learns of a path's MTU with
-//! the route of the sender's address; were there two routes, some senders would never hear of it.
+//! The rules exempt traffic that the main table routes correctly, whether the sender has named its
+//! address or not: to an address's own network, and from the way out to the world. The kernel keeps
+//! what it learns of a path's MTU with the route of the sender's address; were there two routes,
+//! some senders would never hear of it.
 
 use super::error::ApplyError;
 use super::interface::InterfaceSpec;
@@ -38,7 +40,8 @@ struct Back {
     table: u32,
 }
 
-/// Routes traffic from each address through the interface that has it. Calling this again changes nothing.
+/// Routes traffic from each address through the interface that has it. Calling this again changes
+/// nothing.
 pub(super) async fn lead_back(
     inside: &Handle,
     interfaces: &[InterfaceSpec],

@@ -39,7 +39,8 @@ pub struct DnsCounters {
     pub forwarded: u64,
     /// No upstream server answered, or too many queries were pending.
     pub failed: u64,
-    /// Refused, because the container is only in internal networks or this kind of query is not answered.
+    /// Refused, because the container is only in internal networks or this kind of query is not
+    /// answered.
     pub refused: u64,
     /// Not understood; no answer was given.
     pub malformed: u64,
@@ -152,8 +153,8 @@ impl Core {
         reply
     }
 
-    /// Forwards a query upstream. Returns `failure` if no server answers or too many queries are pending. That bound
-    /// also ends a loop of servers that ask each other.
+    /// Forwards a query upstream. Returns `failure` if no server answers or too many queries are
+    /// pending. That bound also ends a loop of servers that ask each other.
     pub(super) async fn ask_outside(
         &self,
         served: &Served,

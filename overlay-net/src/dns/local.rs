@@ -11,7 +11,8 @@ use std::path::PathBuf;
 pub struct LocalNames {
     /// Where its network namespace is pinned.
     pub netns: PathBuf,
-    /// Upstream servers, which are queried from the container's namespace. If empty, the host queries its own.
+    /// Upstream servers, which are queried from the container's namespace. If empty, the host
+    /// queries its own.
     pub nameservers: Vec<IpAddr>,
     /// The file that names the host's servers.
     pub host_resolv_conf: PathBuf,
@@ -33,8 +34,8 @@ pub struct LocalPlace {
 }
 
 impl LocalNames {
-    /// Whether queries may be forwarded. A container's own name servers are queried from inside its namespace, so they
-    /// open no way out of an internal network.
+    /// Whether queries may be forwarded. A container's own name servers are queried from inside its
+    /// namespace, so they open no way out of an internal network.
     pub(super) fn sees_outside(&self) -> bool {
         !self.nameservers.is_empty() || self.places.iter().any(|place| !place.internal)
     }
@@ -80,7 +81,8 @@ impl LocalZone {
         self.places.insert(id, names.places.clone());
     }
 
-    /// Resolves a link's alias, a name, or `NAME.NETWORK`. Each family comes from the first network that has it.
+    /// Resolves a link's alias, a name, or `NAME.NETWORK`. Each family comes from the first network
+    /// that has it.
     pub(super) fn addresses(&self, querier: &LocalNames, name: &str) -> Option<Vec<IpAddr>> {
         let mut found: Vec<IpAddr> = Vec::new();
         for place in &querier.places {

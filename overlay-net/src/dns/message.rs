@@ -185,7 +185,8 @@ pub(super) fn fit_for_udp(question: &[u8], answer: Vec<u8>) -> Vec<u8> {
     cut(&answer).filter(|_| answer.len() > limit).unwrap_or(answer)
 }
 
-/// Cuts an upstream answer down to its header and question, and sets the flag that tells the client to use TCP.
+/// Cuts an upstream answer down to its header and question, and sets the flag that tells the client
+/// to use TCP.
 pub(super) fn cut(answer: &[u8]) -> Option<Vec<u8>> {
     let question = question_of(answer)?;
     let mut short = answer.get(..HEADER_BYTES + question.len())?.to_vec();

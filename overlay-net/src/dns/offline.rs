@@ -20,7 +20,8 @@ impl OfflineResolver {
         Self { zone, networks: table.networks.keys().copied().collect() }
     }
 
-    /// The answer to the UDP packet `question`, if it gets one. If it is forwarded, the server outside sends `upstream`.
+    /// The answer to the UDP packet `question`, if it gets one. If it is forwarded, the server
+    /// outside sends `upstream`.
     pub fn answer(&self, question: &[u8], upstream: &[u8]) -> Option<Vec<u8>> {
         let querier = Querier { stack: None, networks: &self.networks, local: None };
         match message::reply_to(&self.zone, querier, question, Transport::Udp, &mut |_| {}) {

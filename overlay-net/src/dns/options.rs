@@ -9,8 +9,8 @@ pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// Resolver settings of a container, as its user gave them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DnsOptions {
-    /// Servers for names outside the container's networks, queried from the container's namespace. If empty, the host
-    /// queries its own resolvers.
+    /// Servers for names outside the container's networks, queried from the container's namespace.
+    /// If empty, the host queries its own resolvers.
     pub nameservers: Vec<IpAddr>,
     /// Domains that the container's resolver library appends to names.
     pub search: Vec<String>,
@@ -20,7 +20,8 @@ pub struct DnsOptions {
 
 /// The content of /etc/resolv.conf in a container that is in a network across hosts.
 ///
-/// `ndots:0` is the default, so that a name without a dot is looked up as it stands first: names of services have none.
+/// `ndots:0` is the default, so that a name without a dot is looked up as it stands first: names of
+/// services have none.
 pub fn resolv_conf(options: &DnsOptions) -> String {
     let mut text = format!("nameserver {RESOLVER}\n");
     if !options.search.is_empty() {

@@ -1,7 +1,7 @@
 //! The rules inside a container's network namespace that bring questions to its resolver.
 //!
-//! The resolver listens on ports of its own at 127.0.0.11, and packets to port 53 there are sent on to them. Were it
-//! bound to port 53 itself, a container that binds 0.0.0.0:53 would be refused.
+//! The resolver listens on ports of its own at 127.0.0.11, and packets to port 53 there are sent on
+//! to them. Were it bound to port 53 itself, a container that binds 0.0.0.0:53 would be refused.
 
 use super::options::RESOLVER;
 use crate::nft::{self, Batch, ChainHook, ChainKind, Expr, Meta, NftError, Rule};
@@ -13,7 +13,8 @@ const PRIORITY: i32 = -100;
 /// Where resolver libraries ask.
 const DNS_PORT: u16 = 53;
 
-/// Puts the rules into the network namespace of the calling thread, in place of those that were there.
+/// Puts the rules into the network namespace of the calling thread, in place of those that were
+/// there.
 pub(super) fn install(udp_port: u16, tcp_port: u16) -> Result<nft::Session, NftError> {
     let mut batch = Batch::new(nft::FAMILY_IPV4, TABLE);
     batch.add_table();

@@ -164,7 +164,8 @@ impl DnsServer {
         Ok(())
     }
 
-    /// Takes a container's resolver away; harmless if it has none. The rules in its namespace stay: they end with it.
+    /// Takes a container's resolver away; harmless if it has none. The rules in its namespace stay:
+    /// they end with it.
     pub async fn close_container(&self, id: ContainerId) {
         if let Err(err) = self.change(id, &|sources| sources.cluster = None).await {
             tracing::debug!(container_id = %id, %err, "a container's namespace is gone");

@@ -47,10 +47,11 @@ pub struct DnsKey {
 pub struct DnsNetwork {
     /// The network's name in lower case, which is also the domain of the names in it.
     pub name: String,
-    /// Whether the network resolves no names. This is so for the ingress network, whose services were never meant to
-    /// know each other.
+    /// Whether the network resolves no names. This is so for the ingress network, whose services
+    /// were never meant to know each other.
     pub nameless: bool,
-    /// Whether the network is internal, so that its containers can't resolve outside names through it.
+    /// Whether the network is internal, so that its containers can't resolve outside names through
+    /// it.
     pub internal: bool,
     /// Addresses that are never looked up upstream.
     pub subnets: Subnets,
@@ -83,7 +84,8 @@ pub struct DnsMember {
     pub in_rotation: bool,
 }
 
-/// The data about a service that applies in all its networks. It is not part of `DnsNames`, whose encoding is frozen.
+/// The data about a service that applies in all its networks. It is not part of `DnsNames`, whose
+/// encoding is frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DnsService {
     /// The name of its stack; empty if it has none.
@@ -235,7 +237,8 @@ impl DnsTable {
         networks.chain(names).collect()
     }
 
-    /// The update that turns the services of `older` into those of `self`; without `older`, it is complete.
+    /// The update that turns the services of `older` into those of `self`; without `older`, it is
+    /// complete.
     pub fn services_since(&self, older: Option<&Self>) -> DnsServiceUpdate {
         let none = BTreeMap::new();
         let before = older.map_or(&none, |older| &older.services);

@@ -216,7 +216,8 @@ impl<'v> View<'v> {
         )
     }
 
-    /// `question` is `NAME TYPE`. The answer: sorted addresses, a name, or a word for what there is instead.
+    /// `question` is `NAME TYPE`. The answer: sorted addresses, a name, or a word for what there is
+    /// instead.
     fn check(&self, question: &str, expected: &str) {
         let (name, kind) = question.split_once(' ').unwrap();
         let reply = self.ask(&packet(name, kind, None), Transport::Udp);

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-/// Answers at `socket` until it is cancelled; the questions that wait for servers outside end with it.
+/// Answers at `socket` until it is cancelled; the questions that wait for servers outside end with
+/// it.
 pub(super) async fn serve(core: Arc<Core>, served: Arc<Served>, socket: UdpSocket) {
     let socket = Arc::new(socket);
     let mut waiting = JoinSet::new();
@@ -39,7 +40,8 @@ pub(super) async fn serve(core: Arc<Core>, served: Arc<Served>, socket: UdpSocke
     }
 }
 
-/// Receives one query, and answers it at once if possible. Otherwise it is returned, to be forwarded.
+/// Receives one query, and answers it at once if possible. Otherwise it is returned, to be
+/// forwarded.
 fn take(
     core: &Core,
     served: &Served,

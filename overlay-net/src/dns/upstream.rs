@@ -1,4 +1,5 @@
-//! Forwards queries to upstream servers, one after the other until one answers. That one is tried first next time.
+//! Forwards queries to upstream servers, one after the other until one answers. That one is tried
+//! first next time.
 
 use super::message::{self, Judged, Transport, UDP_BYTES_MAX};
 use super::options::RESOLVER;
@@ -15,7 +16,8 @@ use tokio::time::{timeout, timeout_at};
 
 /// How long one server has for an answer.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Delay before a UDP query is resent to the same server: one lost packet does not mean a dead server.
+/// Delay before a UDP query is resent to the same server: one lost packet does not mean a dead
+/// server.
 const RESEND_AFTER: Duration = Duration::from_millis(800);
 /// Maximum number of servers tried for one query.
 const SERVERS_MAX: usize = 4;
@@ -37,8 +39,9 @@ impl Upstreams {
         Self { servers, origin, first: AtomicUsize::new(0) }
     }
 
-    /// The servers that a container's user named, queried from within the container's namespace: they may be in its
-    /// networks. `None` if there are none. The resolver itself is not one of them: it would ask itself.
+    /// The servers that a container's user named, queried from within the container's namespace:
+    /// they may be in its networks. `None` if there are none. The resolver itself is not one of
+    /// them: it would ask itself.
     pub(super) fn of_container(nameservers: &[IpAddr], netns: &Path) -> Option<Self> {
         if nameservers.is_empty() {
             return None;
@@ -48,8 +51,8 @@ impl Upstreams {
         Some(Self::new(servers.take(SERVERS_MAX).collect(), Origin::Namespace(netns.to_owned())))
     }
 
-    /// An answer to `question`, with its id; `None` if no server gives one. A server that reports a failure is skipped,
-    /// and its response is used only if no other server has a better one.
+    /// An answer to `question`, with its id; `None` if no server gives one. A server that reports a
+    /// failure is skipped, and its response is used only if no other server has a better one.
     pub(super) async fn ask(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let count = self.servers.len();
         let first = self.first.load(Ordering::Relaxed);
@@ -78,7 +81,8 @@ impl Upstreams {
         question: &[u8],
         transport: Transport,
     ) -> io::Result<(Judged, Vec<u8>)> {
-        // Use our own id, so an attacker who can guess the client's can't forge the server's response.
+        // Use our own id, so an attacker who can guess the client's can't forge the server's
+        // response.
         let mut own = question.to_vec();
         message::set_id(&mut own, rand::random());
         let asked = async {

@@ -1,10 +1,11 @@
-//! The part of DNS's wire format that the resolver needs (RFC 1035, RFC 6891): one question in; A, AAAA and PTR
-//! records out. Everything else is forwarded as bytes. A compression pointer is never followed.
+//! The part of DNS's wire format that the resolver needs (RFC 1035, RFC 6891): one question in; A,
+//! AAAA and PTR records out. Everything else is forwarded as bytes. A compression pointer is never
+//! followed.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Answers must not be cached (RFC 1035, section 3.2.1). The resolver is on the client's machine, so a cache saves
-/// little, and every batch of an update would have to wait for it to expire.
+/// Answers must not be cached (RFC 1035, section 3.2.1). The resolver is on the client's machine,
+/// so a cache saves little, and every batch of an update would have to wait for it to expire.
 const TTL_S: u32 = 0;
 /// Largest UDP answer to a client without EDNS, in bytes (RFC 1035, section 4.2.1).
 pub(super) const UDP_ANSWER_BYTES_MIN: usize = 512;
@@ -160,7 +161,8 @@ impl<'p> Query<'p> {
         [record.kind, TYPE_ANY].contains(&self.kind)
     }
 
-    /// The address that a name below in-addr.arpa or ip6.arpa stands for; `None` for other names and whole networks.
+    /// The address that a name below in-addr.arpa or ip6.arpa stands for; `None` for other names
+    /// and whole networks.
     pub(super) fn reverse_address(&self) -> Option<IpAddr> {
         if let Some(reversed) = self.name.strip_suffix(".in-addr.arpa") {
             let reversed: Ipv4Addr = reversed.parse().ok()?;
@@ -178,7 +180,8 @@ impl<'p> Query<'p> {
         offered.clamp(UDP_ANSWER_BYTES_MIN, UDP_BYTES_MAX)
     }
 
-    /// The response, with as many records as fit into `limit` bytes. It is marked as truncated if some do not.
+    /// The response, with as many records as fit into `limit` bytes. It is marked as truncated if
+    /// some do not.
     pub(super) fn response(&self, code: ResponseCode, records: &[Record], limit: usize) -> Vec<u8> {
         let opt = self.edns.map_or_else(Vec::new, |edns| {
             let kind = TYPE_OPT.to_be_bytes();
@@ -216,8 +219,8 @@ fn number(bytes: &mut &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes(bytes.split_off(..2)?.try_into().ok()?))
 }
 
-/// Takes a name, up to its end or to a compression pointer. A byte that none of our names has becomes `?`, so that a
-/// dot inside a label is not mistaken for a separator.
+/// Takes a name, up to its end or to a compression pointer. A byte that none of our names has
+/// becomes `?`, so that a dot inside a label is not mistaken for a separator.
 fn name(bytes: &mut &[u8]) -> Option<String> {
     let mut name = String::new();
     loop {

@@ -1,4 +1,5 @@
-//! The table of names, indexed for lookups: the addresses of a name for a container, and the name of an address.
+//! The table of names, indexed for lookups: the addresses of a name for a container, and the name
+//! of an address.
 
 use super::table::{
     Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsService, DnsServiceUpdate,
@@ -86,11 +87,12 @@ impl Zone {
         }
     }
 
-    /// Resolves `name` for a container of `stack` in `networks`. The name is in lower case and without the final dot.
+    /// Resolves `name` for a container of `stack` in `networks`. The name is in lower case and
+    /// without the final dot.
     ///
-    /// The networks are searched in order, first for the whole name, then for `NAME.NETWORK`. Host names count only
-    /// after that, so they never displace the name of a service or a container. Only a host name in the querier's own
-    /// stack comes before the short names of other stacks.
+    /// The networks are searched in order, first for the whole name, then for `NAME.NETWORK`. Host
+    /// names count only after that, so they never displace the name of a service or a container.
+    /// Only a host name in the querier's own stack comes before the short names of other stacks.
     pub(super) fn addresses(
         &self,
         networks: &[NetworkId],
@@ -142,7 +144,8 @@ impl<'z> Search<'z> {
         })
     }
 
-    /// Tasks of the querier's stack with this host name, if the name is otherwise only a short name in other stacks.
+    /// Tasks of the querier's stack with this host name, if the name is otherwise only a short name
+    /// in other stacks.
     fn own_hostname(&self, name: &str) -> Option<Vec<Addresses>> {
         let is_short_in_other_stack = |owner: &NameOwner| {
             let stack = self.zone.services.get(owner).map_or("", |service| service.stack.as_str());
@@ -157,8 +160,8 @@ impl<'z> Search<'z> {
         is_first.then(|| self.hostname(name))?
     }
 
-    /// The tasks with this host name. Peers look for each other before they are ready, so tasks out of rotation count
-    /// too, unless one in rotation has the same name.
+    /// The tasks with this host name. Peers look for each other before they are ready, so tasks out
+    /// of rotation count too, unless one in rotation has the same name.
     fn hostname(&self, name: &str) -> Option<Vec<Addresses>> {
         self.networks.iter().find_map(|network| {
             let mut tasks = Vec::new();
@@ -174,8 +177,9 @@ impl<'z> Search<'z> {
         })
     }
 
-    /// The owners of a name in `network`. If the querier's own stack has the name in any of the networks, others don't
-    /// count: `db` must never lead to the database of another stack. `holders` gives all owners of the name.
+    /// The owners of a name in `network`. If the querier's own stack has the name in any of the
+    /// networks, others don't count: `db` must never lead to the database of another stack.
+    /// `holders` gives all owners of the name.
     fn visible(
         &self,
         network: &'z Network,
@@ -242,7 +246,8 @@ impl<'z> Search<'z> {
         Some(services.flat_map(|names| in_rotation(&names.members)).collect())
     }
 
-    /// `SLOT.SERVICE`. A task answers to its own name even out of rotation: the client wants this specific task.
+    /// `SLOT.SERVICE`. A task answers to its own name even out of rotation: the client wants this
+    /// specific task.
     fn slot(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
         let (slot, service) = name.split_once('.')?;
         let slot = decimal(slot)?;
@@ -250,7 +255,8 @@ impl<'z> Search<'z> {
         some(latest(members.filter(|member| member.slot == slot)).map(|member| member.addresses))
     }
 
-    /// `SERVICE.SLOT` (or the node's id for a global service), or the same with the task's id behind it.
+    /// `SERVICE.SLOT` (or the node's id for a global service), or the same with the task's id
+    /// behind it.
     fn member(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
         let (front, last) = name.rsplit_once('.')?;
         let stable = self.services(network, front).flat_map(|names| &names.members);
@@ -305,8 +311,8 @@ impl Network {
     }
 }
 
-/// The members that stable names resolve to. If a task in rotation has a name, only that task counts, because any other
-/// with that name is its predecessor on a host that was lost.
+/// The members that stable names resolve to. If a task in rotation has a name, only that task
+/// counts, because any other with that name is its predecessor on a host that was lost.
 fn latest<'m>(members: impl Iterator<Item = &'m DnsMember>) -> impl Iterator<Item = &'m DnsMember> {
     let members: Vec<_> = members.collect();
     let served: BTreeSet<&str> = members

@@ -1,6 +1,7 @@
 //! Floating addresses in the kernel, and the links that they belong on.
 //!
-//! An address is marked as ours by its metric. It has no route of its own, so the metric means nothing else.
+//! An address is marked as ours by its metric. It has no route of its own, so the metric means
+//! nothing else.
 
 use super::error::FloatingError;
 use crate::InstanceTag;
@@ -61,7 +62,8 @@ impl Addresses {
         self.entries(address).any(|message| !self.is_ours(message))
     }
 
-    /// The link that the address belongs on. Without a name, that is the one whose network contains it.
+    /// The link that the address belongs on. Without a name, that is the one whose network contains
+    /// it.
     pub(super) async fn link_for(
         &self,
         address: IpAddr,
@@ -70,7 +72,8 @@ impl Addresses {
         let index = match place {
             AddressBinding::Loopback => return self.link(LOOPBACK_INDEX).await,
             AddressBinding::Link { interface: Some(name) } => index_of(&self.netlink, name).await?,
-            // An address that is held matches itself, so it stays while DHCP replaces the link's own address.
+            // An address that is held matches itself, so it stays while DHCP replaces the link's
+            // own address.
             AddressBinding::Link { interface: None } => {
                 let shared = self.all.iter().filter(|entry| entry.header.index != LOOPBACK_INDEX);
                 let around = shared.filter_map(|entry| {
@@ -106,9 +109,11 @@ impl Addresses {
         Ok(mac.map(|mac| Link { index, name, mac, is_running }))
     }
 
-    /// Puts the address on the link, and takes it off any other. Returns whether that was necessary.
+    /// Puts the address on the link, and takes it off any other. Returns whether that was
+    /// necessary.
     ///
-    /// The kernel does not choose it as a source: IPv4 prefers the link's own address, and for IPv6 it is deprecated.
+    /// The kernel does not choose it as a source: IPv4 prefers the link's own address, and for IPv6
+    /// it is deprecated.
     pub(super) async fn add(&self, address: IpAddr, link: &Link) -> Result<bool, FloatingError> {
         if self.floating().contains(&(address, link.index)) {
             return Ok(false);
@@ -122,7 +127,8 @@ impl Addresses {
             let mut lifetimes = CacheInfo::default();
             lifetimes.ifa_valid = u32::MAX;
             attributes.push(AddressAttribute::CacheInfo(lifetimes));
-            // The last holder may still answer, and a detection of duplicates would then disable the address.
+            // The last holder may still answer, and a detection of duplicates would then disable
+            // the address.
             let flags = AddressFlags::Nodad | AddressFlags::Noprefixroute;
             attributes.push(AddressAttribute::Flags(flags));
         }
@@ -156,7 +162,8 @@ impl Addresses {
     }
 }
 
-/// Removes the floating addresses of all daemons from the network namespace of `netlink`, as a reboot does.
+/// Removes the floating addresses of all daemons from the network namespace of `netlink`, as a
+/// reboot does.
 ///
 /// # Errors
 /// The kernel does not answer.

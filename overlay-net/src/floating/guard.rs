@@ -1,8 +1,9 @@
 //! Watches over an address that this machine holds on a link.
 //!
-//! A holder announces the address only when the leader has just confirmed it. If another machine announces it and no
-//! confirmation follows, the leader has given it away, and this holder lets go. So of two holders that hear each other only
-//! the one that announced last remains, and a holder that merely has no leader keeps its address.
+//! A holder announces the address only when the leader has just confirmed it. If another machine
+//! announces it and no confirmation follows, the leader has given it away, and this holder lets go.
+//! So of two holders that hear each other only the one that announced last remains, and a holder
+//! that merely has no leader keeps its address.
 
 use super::addresses::Addresses;
 use super::error::FloatingError;
@@ -18,7 +19,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// The number of announcements when an address is taken. Some may get lost.
 const BURST: usize = 5;
-/// For this long after that, each confirmation is announced, since a switch may need time to forward for a port.
+/// For this long after that, each confirmation is announced, since a switch may need time to
+/// forward for a port.
 const REPEAT_FOR: Duration = Duration::from_secs(5);
 /// The time between later announcements. Each is followed by a question for other owners.
 const REFRESH_PERIOD: Duration = Duration::from_secs(10);
@@ -88,7 +90,8 @@ async fn until_replaced(
             () = sleep_until(give_up_at.unwrap_or_else(Instant::now)), if give_up_at.is_some() => return,
             claim = wire.next_claim() => match claim {
                 Ok(claim) => tenure.hear(claim, Instant::now()),
-                // The socket reports once that its link went down, and works again when the link does.
+                // The socket reports once that its link went down, and works again when the link
+                // does.
                 Err(_) => sleep(ORDER_PERIOD / 10).await,
             },
         }
@@ -124,7 +127,8 @@ impl Tenure {
         let was_challenged = self.give_up_at.take().is_some();
         self.rival = self.rival.filter(|(_, heard)| now < *heard + RIVAL_MEMORY);
         self.is_contested = is_contested;
-        // While another kernel answers too, a neighbour that asks may believe either. The next announcement corrects it.
+        // While another kernel answers too, a neighbour that asks may believe either. The next
+        // announcement corrects it.
         if is_first || was_challenged || is_contested || self.rival.is_some() {
             self.repeat_until = Some(now + REPEAT_FOR);
         }

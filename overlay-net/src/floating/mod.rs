@@ -1,11 +1,13 @@
-//! The floating addresses that this machine holds. The leader decides where each belongs, and repeats its orders every second.
+//! The floating addresses that this machine holds. The leader decides where each belongs, and
+//! repeats its orders every second.
 //!
 //! * `addresses` adds them to links, and finds and removes them.
 //! * `wire` announces an address on its link, and hears other machines that claim it.
 //! * `guard` decides when to announce, and when to let an address go without an order.
 //! * `pause` holds new connections back while an address is handed over.
 //!
-//! Nothing is saved. The kernel keeps an address while the daemon restarts, and a reboot forgets it.
+//! Nothing is saved. The kernel keeps an address while the daemon restarts, and a reboot forgets
+//! it.
 
 mod addresses;
 mod error;
@@ -33,8 +35,8 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use wire::Wire;
 
-/// For this long after an order, one from an older version of the store is taken for a delayed message. Later it comes from
-/// a cluster that was restored.
+/// For this long after an order, one from an older version of the store is taken for a delayed
+/// message. Later it comes from a cluster that was restored.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Carries out the leader's orders about floating addresses. It does nothing until it gets one.
@@ -96,7 +98,8 @@ impl FloatingHandle {
     /// Holds the addresses that `orders` give to this node, and no others.
     ///
     /// # Errors
-    /// Newer orders have come, or the kernel does not give an address up. A failure to take one is part of the report.
+    /// Newer orders have come, or the kernel does not give an address up. A failure to take one is
+    /// part of the report.
     pub async fn obey(&self, orders: &FloatingOrders) -> Result<FloatingReport, FloatingError> {
         let mut holdings = self.holdings.lock().await;
         let is_newer = |(version, at): (Version, Instant)| {
@@ -140,7 +143,8 @@ impl FloatingHandle {
         order: &AddressOrder,
     ) -> Result<Option<Obstacle>, FloatingError> {
         if kernel.is_configured_by_others(address) {
-            // Providers tell their customers to configure the address on every machine, and that does no harm.
+            // Providers tell their customers to configure the address on every machine, and that
+            // does no harm.
             return Ok((order.place != AddressBinding::Loopback).then_some(Obstacle::Configured));
         }
         let Some(link) = kernel.link_for(address, &order.place).await? else {
@@ -183,7 +187,8 @@ impl FloatingHandle {
         Ok(holdings.guards.entry(address).or_insert(guard))
     }
 
-    /// Begins and ends pauses. After a new one has begun, this waits for the open connections to end.
+    /// Begins and ends pauses. After a new one has begun, this waits for the open connections to
+    /// end.
     async fn pause(
         &self,
         holdings: &mut Holdings,

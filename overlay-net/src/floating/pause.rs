@@ -1,7 +1,8 @@
-//! Holds new TCP connections to an address back while it is handed over, so that the open ones can end.
+//! Holds new TCP connections to an address back while it is handed over, so that the open ones can
+//! end.
 //!
-//! A connection can't follow its address to another machine. So the old holder drops the first packet of new ones. Clients
-//! repeat that packet after a second, and then reach the new holder.
+//! A connection can't follow its address to another machine. So the old holder drops the first
+//! packet of new ones. Clients repeat that packet after a second, and then reach the new holder.
 
 use super::error::FloatingError;
 use crate::InstanceTag;
@@ -16,9 +17,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The kernel ends a pause by itself after this long, in case the daemon or the leader dies during it.
+/// The kernel ends a pause by itself after this long, in case the daemon or the leader dies during
+/// it.
 const PAUSE_MAX_MS: u64 = 5_000;
-/// The time between two looks at the open connections. Those of published ports can't be seen, and get one such period.
+/// The time between two looks at the open connections. Those of published ports can't be seen, and
+/// get one such period.
 const LOOK_PERIOD: Duration = Duration::from_millis(150);
 
 /// Pauses new connections to exactly these addresses.

@@ -1,5 +1,5 @@
-//! Announces one address on its link, and hears who else claims it: by ARP (RFC 5227) for IPv4, and by neighbour discovery
-//! (RFC 4861) for IPv6.
+//! Announces one address on its link, and hears who else claims it: by ARP (RFC 5227) for IPv4, and
+//! by neighbour discovery (RFC 4861) for IPv6.
 
 use super::addresses::Link;
 use super::error::FloatingError;
@@ -13,7 +13,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 const ETHERTYPE_ARP: u16 = 0x0806;
-/// What follows the two Ethernet addresses of a frame: ARP, for Ethernet and IPv4, with the lengths of their addresses.
+/// What follows the two Ethernet addresses of a frame: ARP, for Ethernet and IPv4, with the lengths
+/// of their addresses.
 const ARP_START: [u8; 8] = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4];
 const ARP_REQUEST: [u8; 2] = [0, 1];
 
@@ -51,7 +52,8 @@ impl Wire {
     pub(super) fn open(address: IpAddr, link: &Link) -> Result<Self, FloatingError> {
         let socket = if address.is_ipv4() { arp_socket(link) } else { discovery_socket(link) };
         let socket = socket.and_then(|socket| {
-            // SAFETY: a `Socket` owns its descriptor, which stays open under the same number until it is dropped.
+            // SAFETY: a `Socket` owns its descriptor, which stays open under the same number until
+            // it is dropped.
             let watched = unsafe {
                 AsyncFd::register_with_interest(socket, Interest::READABLE | Interest::WRITABLE)
             };

@@ -1,4 +1,5 @@
-//! The host's links of local networks: bridges, and VLANs that are parents of macvlan and ipvlan networks.
+//! The host's links of local networks: bridges, and VLANs that are parents of macvlan and ipvlan
+//! networks.
 
 use super::LocalNet;
 use super::error::LocalNetError;
@@ -18,8 +19,9 @@ impl LocalNet {
         let name = bridge.name.as_str();
         let mut message =
             LinkBridge::new(name).down().mtu(bridge.mtu).link_group(self.tag.link_group());
-        // Without its own hardware address, a bridge borrows one from its ports and changes it as they come and go.
-        // With one, it has no carrier while it has no ports, and a bridge that replaces a parent link never has any.
+        // Without its own hardware address, a bridge borrows one from its ports and changes it as
+        // they come and go. With one, it has no carrier while it has no ports, and a bridge that
+        // replaces a parent link never has any.
         if !bridge.subnets.is_empty() {
             message = message.address(links::random_mac());
         }
@@ -40,7 +42,8 @@ impl LocalNet {
         if link.is_local(&self.tag) {
             // A container must not become the host's IPv6 router.
             write_ipv6_setting(name, "accept_ra", "0")?;
-            // The host finds no neighbour for forwarded packets while its link-local address is tentative.
+            // The host finds no neighbour for forwarded packets while its link-local address is
+            // tentative.
             write_ipv6_setting(name, "accept_dad", "0")?;
             write_ipv6_setting(name, "disable_ipv6", if ipv6 { "0" } else { "1" })?;
             up = up.mtu(bridge.mtu).alias(self.owner_note(bridge.movable));
@@ -52,7 +55,8 @@ impl LocalNet {
         if bridge.internal {
             return Ok(());
         }
-        // Published ports answer on 127.0.0.1 too; the raw chain drops what containers send there (see `ruleset`).
+        // Published ports answer on 127.0.0.1 too; the raw chain drops what containers send there
+        // (see `ruleset`).
         write_setting(&format!("/proc/sys/net/ipv4/conf/{name}/route_localnet"), "1")?;
         if self.policy.leave_forwarding {
             return Ok(());

@@ -13,8 +13,8 @@ pub const DOCKER0: &str = "docker0";
 /// Enabled while one of our daemons uses the bridge, even as a user-defined bridge.
 const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/docker0/route_localnet";
 
-/// Whether a Docker daemon runs in this network namespace. Also true if that can't be determined. Docker listens in
-/// `EXEC_ROOT/libnetwork`.
+/// Whether a Docker daemon runs in this network namespace. Also true if that can't be determined.
+/// Docker listens in `EXEC_ROOT/libnetwork`.
 pub fn docker_may_run() -> bool {
     std::fs::read("/proc/thread-self/net/unix")
         .map_or(true, |sockets| String::from_utf8_lossy(&sockets).contains("/libnetwork/"))
@@ -53,7 +53,8 @@ impl LocalNet {
             .map_err(link_error("adopt", DOCKER0))
     }
 
-    /// Leaves `docker0` vacant, with its addresses, if this daemon adopted it. No container may be on it.
+    /// Leaves `docker0` vacant, with its addresses, if this daemon adopted it. No container may be
+    /// on it.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -69,7 +70,8 @@ impl LocalNet {
             links::delete(&self.netlink, &port.name, port.index).await?;
         }
         write_setting(ROUTE_LOCALNET, "0")?;
-        // The rules are removed first, because nothing would clean them up once the bridge's mark is gone.
+        // The rules are removed first, because nothing would clean them up once the bridge's mark
+        // is gone.
         self.filter(|filter| filter.set_bridge(DOCKER0, None)).await?;
         let plain = LinkUnspec::new_with_index(link.index).link_group(0).alias(String::new());
         self.netlink

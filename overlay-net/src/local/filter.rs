@@ -1,6 +1,7 @@
 //! Keeps the three local tables (IPv4, IPv6, bridge) equal to their models. Everything here blocks.
 //!
-//! A change is the difference between two models. Containers share no element, so their models are compared alone.
+//! A change is the difference between two models. Containers share no element, so their models are
+//! compared alone.
 
 use super::firewall::FirewallController;
 use super::plan::{BridgeSpec, ContainerRules, HostPolicy};
@@ -24,7 +25,8 @@ pub(super) struct Filter {
     closes_metadata: bool,
     /// The tables have been written, and not removed since.
     started: bool,
-    /// The generation of the kernel's rule set before the last check. Nothing has changed while it lasts.
+    /// The generation of the kernel's rule set before the last check. Nothing has changed while it
+    /// lasts.
     checked_in: Option<u32>,
     /// The kernel can filter on bridges.
     pub(super) sees_frames: bool,
@@ -186,7 +188,8 @@ impl Filter {
         }
     }
 
-    /// Sends the differences. If the kernel does not have what they build on, everything is written.
+    /// Sends the differences. If the kernel does not have what they build on, everything is
+    /// written.
     fn change(&mut self, before: &Tables, after: &Tables) -> Result<(), NftError> {
         let table = self.tag.table_name();
         let done = self.started
@@ -228,8 +231,8 @@ impl Filter {
     }
 }
 
-/// Lets a client that keeps sending from one port reach the current owner of a published UDP port. The kernel treats
-/// its datagrams as one connection, and picks the destination only once.
+/// Lets a client that keeps sending from one port reach the current owner of a published UDP port.
+/// The kernel treats its datagrams as one connection, and picks the destination only once.
 fn forget_datagrams(rules: [&ContainerRules; 2]) {
     let mut stale = StaleFlows::default();
     for port in

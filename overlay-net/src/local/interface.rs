@@ -41,8 +41,9 @@ impl LocalNet {
         let paired = matches!(spec.kind, LinkKind::Veth { .. });
         self.make_link(&namespace, spec).await?;
         if paired {
-            // Where bridge-nf-call-iptables is on, a container's packet to its own published port is sent back through
-            // the port that it came from, which a bridge refuses unless the port is in hairpin mode.
+            // Where bridge-nf-call-iptables is on, a container's packet to its own published port
+            // is sent back through the port that it came from, which a bridge refuses unless the
+            // port is in hairpin mode.
             let hairpin = LinkBridgePort::new(0).name(spec.host_link.clone()).hairpin(true).build();
             self.netlink
                 .link()
@@ -64,7 +65,8 @@ impl LocalNet {
         let runtime = tokio::runtime::Handle::current();
         let copy = spec.clone();
         let prepared = netns::on_own_thread(move || {
-            // A bridge's port needs no IPv6. With it, every new one makes the kernel walk the routes of all others.
+            // A bridge's port needs no IPv6. With it, every new one makes the kernel walk the
+            // routes of all others.
             write_ipv6_setting(&copy.host_link, "disable_ipv6", "1").map_err(io::Error::other)?;
             setns(&namespace, CloneFlags::CLONE_NEWNET)?;
             let index = nix::net::if_::if_nametoindex(copy.interface.as_str())?;
@@ -133,7 +135,8 @@ impl LocalNet {
         let add = || self.netlink.link().add(link_message(spec, parent, namespace)).execute();
         let mut added = add().await;
         if added.as_ref().is_err_and(|err| errno(err) == libc::EEXIST) {
-            // The previous holder of the address has exited, but its namespace still exists and would answer.
+            // The previous holder of the address has exited, but its namespace still exists and
+            // would answer.
             links::delete_named(&self.netlink, &spec.host_link).await?;
             added = add().await;
         }
@@ -146,7 +149,8 @@ impl LocalNet {
     }
 }
 
-/// The interface is born in the container's namespace: moving it there would wait for an RCU grace period.
+/// The interface is born in the container's namespace: moving it there would wait for an RCU grace
+/// period.
 fn link_message(spec: &AttachSpec, parent: u32, namespace: &File) -> LinkMessage {
     type Builder = LinkMessageBuilder<LinkUnspec>;
     let sized = |link: Builder| spec.mtu.into_iter().fold(link, Builder::mtu);
@@ -222,7 +226,8 @@ impl Inside {
         Ok(links::index_of(&self.0, interface).await?.is_some())
     }
 
-    /// Tells the neighbours of an interface that was attached with `announce` where its addresses are.
+    /// Tells the neighbours of an interface that was attached with `announce` where its addresses
+    /// are.
     ///
     /// # Errors
     /// When the kernel refuses.

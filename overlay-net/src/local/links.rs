@@ -99,8 +99,9 @@ pub(crate) async fn index_of(netlink: &Handle, name: &str) -> Result<Option<u32>
     Ok(find(netlink, name).await?.map(|link| link.index))
 }
 
-/// Waits until the host's end of a pair carries packets: the end that was set up first begins to do so in the
-/// background (the kernel's link watch, net/core/link_watch.c), and drops all packets until then.
+/// Waits until the host's end of a pair carries packets: the end that was set up first begins to do
+/// so in the background (the kernel's link watch, net/core/link_watch.c), and drops all packets
+/// until then.
 pub(crate) async fn until_it_carries(netlink: &Handle, name: &str) -> Result<(), LocalNetError> {
     let deadline = Instant::now() + CARRIER_MAX;
     loop {

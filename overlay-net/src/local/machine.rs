@@ -1,5 +1,5 @@
-//! The machine's own networking: the networks that it reaches, which no subnet of a cluster may overlap, and its
-//! addresses.
+//! The machine's own networking: the networks that it reaches, which no subnet of a cluster may
+//! overlap, and its addresses.
 
 use super::error::LocalNetError;
 use super::{LocalNet, links};
@@ -16,8 +16,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 impl LocalNet {
-    /// The networks that the machine has routes to in its main table, local bridges among them: not the default route,
-    /// nothing that is valid on one link only, and nothing that an overlay has made. Of too many, the largest are kept.
+    /// The networks that the machine has routes to in its main table, local bridges among them: not
+    /// the default route, nothing that is valid on one link only, and nothing that an overlay has
+    /// made. Of too many, the largest are kept.
     ///
     /// # Errors
     /// The kernel does not answer.
@@ -53,8 +54,8 @@ impl LocalNet {
         Ok(networks.into_iter().collect())
     }
 
-    /// The machine's addresses that others may see: not those that are valid on this machine or one link only, nor those
-    /// of the overlay.
+    /// The machine's addresses that others may see: not those that are valid on this machine or one
+    /// link only, nor those of the overlay.
     ///
     /// # Errors
     /// The kernel does not answer.

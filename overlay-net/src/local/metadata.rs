@@ -1,6 +1,7 @@
 //! The rules that keep tasks from the metadata service of a cloud. Pure.
 //!
-//! They are in the host's tables, because a container with `NET_RAW` can send around any rule in its own namespace.
+//! They are in the host's tables, because a container with `NET_RAW` can send around any rule in
+//! its own namespace.
 
 use super::plan::ContainerRules;
 use crate::nft::keys::{Chains, Sets, TCP, octets};
@@ -12,7 +13,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// The addresses of the containers that are kept away.
 const CLIENTS: &str = "without_metadata";
 
-/// Where clouds serve their metadata. The rest of 169.254.0.0/16 stays open, since it also has mirrors and disks.
+/// Where clouds serve their metadata. The rest of 169.254.0.0/16 stays open, since it also has
+/// mirrors and disks.
 const SERVERS: [IpAddr; 10] = [
     // Nearly all clouds.
     IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
@@ -39,8 +41,9 @@ pub(super) fn define_set(sets: &mut Sets, family: Family) {
     sets.define(CLIENTS, SetDefinition::of(family.key()));
 }
 
-/// Refuses TCP, so that a library that looks for credentials gives up at once. Some clouds serve DNS at the same
-/// address, and Azure's balancer checks published ports from it, so port 53 and replies pass.
+/// Refuses TCP, so that a library that looks for credentials gives up at once. Some clouds serve
+/// DNS at the same address, and Azure's balancer checks published ports from it, so port 53 and
+/// replies pass.
 pub(super) fn add_chain(chains: &mut Chains, family: Family) {
     const DNS_PORT: u16 = 53;
     const DESTINATION_PORT: u32 = 2;

@@ -101,8 +101,8 @@ impl LocalNet {
         })
     }
 
-    /// At start-up: writes the packet filter for these bridges and containers, and removes our links that are neither
-    /// one of the bridges nor in `kept`.
+    /// At start-up: writes the packet filter for these bridges and containers, and removes our
+    /// links that are neither one of the bridges nor in `kept`.
     ///
     /// # Errors
     /// The first failure.
@@ -122,7 +122,8 @@ impl LocalNet {
         self.filter(move |filter| filter.start(bridges, containers)).await
     }
 
-    /// Puts a container's rules in place of its former ones. The cost does not grow with other containers' rules.
+    /// Puts a container's rules in place of its former ones. The cost does not grow with other
+    /// containers' rules.
     ///
     /// # Errors
     /// When the packet filter refuses.
@@ -134,8 +135,8 @@ impl LocalNet {
         self.filter(move |filter| filter.set_container(container, rules)).await
     }
 
-    /// Closes the cloud's metadata service to all [`ContainerRules::without_metadata`], or opens it. Before
-    /// [`Self::reconcile`], this only notes the choice.
+    /// Closes the cloud's metadata service to all [`ContainerRules::without_metadata`], or opens
+    /// it. Before [`Self::reconcile`], this only notes the choice.
     ///
     /// # Errors
     /// When the packet filter refuses. [`Self::check_and_repair`] then tries again.
@@ -143,7 +144,8 @@ impl LocalNet {
         self.filter(move |filter| filter.close_metadata(closed)).await
     }
 
-    /// Compares the kernel's packet filter with the model, and rewrites it if they differ. Returns the differences.
+    /// Compares the kernel's packet filter with the model, and rewrites it if they differ. Returns
+    /// the differences.
     ///
     /// # Errors
     /// When the packet filter can't be read or written.
@@ -168,7 +170,8 @@ impl LocalNet {
         netns::create(path.to_owned()).await
     }
 
-    /// Unpins the namespace at `path`; its links go with its last process. Harmless if it is not there.
+    /// Unpins the namespace at `path`; its links go with its last process. Harmless if it is not
+    /// there.
     ///
     /// # Errors
     /// When it can't be unmounted.
@@ -178,12 +181,15 @@ impl LocalNet {
         netns::delete(path.to_owned()).await
     }
 
-    /// Unpins the namespace at `path` within [`RETIREMENT`], together with others that end meanwhile.
+    /// Unpins the namespace at `path` within [`RETIREMENT`], together with others that end
+    /// meanwhile.
     ///
-    /// The kernel takes tens of milliseconds to clear a namespace with links away, and a container that starts in that
-    /// time would wait for it. Until then the namespace is dead, but its address still answers: do not reassign it.
+    /// The kernel takes tens of milliseconds to clear a namespace with links away, and a container
+    /// that starts in that time would wait for it. Until then the namespace is dead, but its
+    /// address still answers: do not reassign it.
     pub fn retire_netns(&self, path: &Path) {
-        // Only a name that exists is retired. Otherwise `create_netns` would not know to withdraw it.
+        // Only a name that exists is retired. Otherwise `create_netns` would not know to withdraw
+        // it.
         if !path.exists() {
             return;
         }
@@ -209,8 +215,9 @@ impl LocalNet {
         });
     }
 
-    /// Unpins every retired namespace before the daemon ends. One that is retired afterwards stays until the next start,
-    /// because a timer could otherwise unpin the namespace that the next engine has made under the same name.
+    /// Unpins every retired namespace before the daemon ends. One that is retired afterwards stays
+    /// until the next start, because a timer could otherwise unpin the namespace that the next
+    /// engine has made under the same name.
     ///
     /// # Errors
     /// As [`Self::delete_retired`].

@@ -1,5 +1,5 @@
-//! Network namespaces, made and entered on throw-away threads: setns(2) and unshare(2) change one thread, and a
-//! thread that lives on must never be in a namespace other than the daemon's.
+//! Network namespaces, made and entered on throw-away threads: setns(2) and unshare(2) change one
+//! thread, and a thread that lives on must never be in a namespace other than the daemon's.
 
 use super::error::LocalNetError;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -70,7 +70,8 @@ async fn pin(path: PathBuf, given: Option<File>) -> Result<(), LocalNetError> {
     .map_err(error(&path))
 }
 
-/// Sets the `lo` of the calling thread's namespace up, by ioctl: cheaper than a netlink socket for one flag.
+/// Sets the `lo` of the calling thread's namespace up, by ioctl: cheaper than a netlink socket for
+/// one flag.
 fn loopback_up() -> io::Result<()> {
     use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
     use std::os::fd::AsRawFd;
@@ -93,8 +94,8 @@ pub async fn delete(path: PathBuf) -> Result<(), LocalNetError> {
     delete_all(vec![path]).await
 }
 
-/// Unpins namespaces at once: the kernel cleans up namespaces that die together in one batch, and holds the lock that
-/// every change of a link needs only once for all of them.
+/// Unpins namespaces at once: the kernel cleans up namespaces that die together in one batch, and
+/// holds the lock that every change of a link needs only once for all of them.
 pub(super) async fn delete_all(paths: Vec<PathBuf>) -> Result<(), LocalNetError> {
     let unpin = |path: &PathBuf| {
         match umount2(path, MntFlags::MNT_DETACH) {
@@ -120,7 +121,8 @@ pub(super) async fn delete_all(paths: Vec<PathBuf>) -> Result<(), LocalNetError>
     }
 }
 
-/// A netlink connection inside the namespace at `path`. The socket stays in that namespace wherever it is polled.
+/// A netlink connection inside the namespace at `path`. The socket stays in that namespace wherever
+/// it is polled.
 ///
 /// # Errors
 /// When the namespace can't be entered.
@@ -149,7 +151,8 @@ pub async fn tcp_socket_in(path: PathBuf, ipv6: bool) -> io::Result<TcpSocket> {
     .await
 }
 
-/// Opens a netlink connection in the calling thread's network namespace and lets the runtime serve it.
+/// Opens a netlink connection in the calling thread's network namespace and lets the runtime serve
+/// it.
 pub(crate) fn connect() -> io::Result<Handle> {
     let (connection, handle, _) = rtnetlink::new_connection()?;
     // Ends by itself when the last handle is dropped.

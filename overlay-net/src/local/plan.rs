@@ -64,8 +64,8 @@ pub struct BridgeSpec {
     pub masquerade: bool,
     /// Links from which published ports answer at the containers' own addresses.
     pub trusted: Vec<String>,
-    /// Whether the bridge's daemon can choose another subnet. Other daemons may then remove the bridge while it is
-    /// empty and its daemon is down.
+    /// Whether the bridge's daemon can choose another subnet. Other daemons may then remove the
+    /// bridge while it is empty and its daemon is down.
     pub movable: bool,
 }
 
@@ -136,8 +136,10 @@ pub struct ContainerRules {
     /// The published ports at the container's own addresses, for clients that may route to them.
     pub open: Vec<(Transport, SocketAddr)>,
     pub senders: Vec<Sender>,
-    /// Pairs of the container's address and a neighbour's port that it may reach although the bridge isolates them.
+    /// Pairs of the container's address and a neighbour's port that it may reach although the
+    /// bridge isolates them.
     pub links: Vec<(Ipv4Addr, Transport, SocketAddr)>,
-    /// The container's addresses, if it is to be kept from the cloud's metadata service while that is closed.
+    /// The container's addresses, if it is to be kept from the cloud's metadata service while that
+    /// is closed.
     pub without_metadata: Vec<IpAddr>,
 }

@@ -1,7 +1,7 @@
 //! Keeping a host port from others while NAT serves it.
 //!
-//! NAT takes packets before any socket sees them, so two owners of one port would go unnoticed. A bound socket that
-//! never listens makes the kernel refuse any other bind with EADDRINUSE.
+//! NAT takes packets before any socket sees them, so two owners of one port would go unnoticed. A
+//! bound socket that never listens makes the kernel refuse any other bind with EADDRINUSE.
 
 use super::error::LocalNetError;
 use super::firewall::ListenPort;
@@ -13,7 +13,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 
-/// How many ports are tried, since a port that the kernel picks for one address may be in use at another.
+/// How many ports are tried, since a port that the kernel picks for one address may be in use at
+/// another.
 const PICKS_MAX: usize = 32;
 
 /// One host port, at one or more addresses, for a container's port.
@@ -39,8 +40,8 @@ struct Held {
 }
 
 impl HostPorts {
-    /// Takes the first port of the range that is free at all addresses; with `(0, 0)`, any. A host port already held for
-    /// the same container port counts as free.
+    /// Takes the first port of the range that is free at all addresses; with `(0, 0)`, any. A host
+    /// port already held for the same container port counts as free.
     ///
     /// # Errors
     /// [`LocalNetError::PortTaken`] names the holder.
@@ -59,7 +60,8 @@ impl HostPorts {
         self.take_one(request, last)
     }
 
-    /// Records a port of a container that predates this daemon. It keeps the port even if another process has bound it.
+    /// Records a port of a container that predates this daemon. It keeps the port even if another
+    /// process has bound it.
     pub fn adopt(&mut self, request: &PortRequest<'_>, port: u16) {
         for address in request.addresses {
             let socket = hold(request.transport, (*address, port).into())
@@ -144,14 +146,16 @@ fn held(request: &PortRequest<'_>, address: IpAddr, socket: Option<OwnedFd>) -> 
 /// Binds without listening: a packet that slips past NAT gets a reset, not a backlog.
 fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd>)> {
     let socket = match bind_socket(transport, at, true, false) {
-        // Connections of the port's former holder may still be in TIME_WAIT, and must not keep us from binding it.
+        // Connections of the port's former holder may still be in TIME_WAIT, and must not keep us
+        // from binding it.
         Err(err) if err.kind() == io::ErrorKind::AddrInUse && transport == Transport::Tcp => {
             bind_shared(transport, at, true)?
         }
         other => other?,
     };
-    // Two sockets with SO_REUSEADDR may be bound as long as neither listens. One that we keep must be exclusive. One
-    // that netd takes over must not be: a child between fork and exec may have a copy of it.
+    // Two sockets with SO_REUSEADDR may be bound as long as neither listens. One that we keep must
+    // be exclusive. One that netd takes over must not be: a child between fork and exec may have a
+    // copy of it.
     let proxied = at.is_ipv6() && transport != Transport::Sctp;
     setsockopt(&socket, sockopt::ReuseAddr, &proxied)?;
     let socket = TcpListener::from(socket);

@@ -1,6 +1,8 @@
-//! NAT and isolation of local networks: pure, from bridges and containers to the table of one family.
+//! NAT and isolation of local networks: pure, from bridges and containers to the table of one
+//! family.
 //!
-//! Rules change only with bridges. Published ports are elements of maps, so publishing one is one small message.
+//! Rules change only with bridges. Published ports are elements of maps, so publishing one is one
+//! small message.
 
 use super::metadata;
 use super::plan::{BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy};
@@ -98,12 +100,14 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
             bridge.subnets.iter().filter(|subnet| Family::of_net(&subnet.net) == family).collect();
         let mode = subnets.first().map(|subnet| subnet.mode);
         if family == Family::V4 {
-            // `route_localnet` is on for the bridge, so these rules must protect the host's loopback services.
+            // `route_localnet` is on for the bridge, so these rules must protect the host's
+            // loopback services.
             guard.extend(
                 [Side::Destination, Side::Source]
                     .map(|side| from().within(side, LOOPBACK).ends(PacketVerdict::Drop)),
             );
-            // A container could not send its answer to the host's 127.0.0.1, so that source address is masqueraded.
+            // A container could not send its answer to the host's 127.0.0.1, so that source address
+            // is masqueraded.
             hide.push(
                 Rule::default().output_is(&bridge.name).within(Side::Source, LOOPBACK).masquerade(),
             );
@@ -122,7 +126,8 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
         }
         hide.extend(subnets.iter().flat_map(|subnet| hiding_rules(bridge, subnet, filtered)));
     }
-    // These come after the drops of all internal networks, so that an accept for one bridge can't open another.
+    // These come after the drops of all internal networks, so that an accept for one bridge can't
+    // open another.
     forward.extend(entering);
     let mut chains = Chains(BTreeMap::new());
     chains.base("guard", (ChainKind::Filter, ChainHook::Prerouting, -300), guard);
@@ -141,8 +146,8 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
 fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
     let spare = |side, net| Rule::default().within(side, net).ends(PacketVerdict::Accept);
     let mut rules = match family {
-        // Another machine can send packets to our 127.0.0.1. The kernel drops them only if that stays their destination,
-        // so they are not translated.
+        // Another machine can send packets to our 127.0.0.1. The kernel drops them only if that
+        // stays their destination, so they are not translated.
         Family::V4 if hook == ChainHook::Prerouting => vec![spare(Side::Destination, LOOPBACK)],
         Family::V4 => Vec::new(),
         // These can't be routed to a container. netd's proxy serves them.
@@ -213,7 +218,8 @@ fn entering_rules(
 
 fn hiding_rules(bridge: &BridgeSpec, subnet: &BridgeSubnet, filtered: bool) -> Vec<Rule> {
     let own = || Rule::default().within(Side::Source, subnet.net);
-    // A container that reaches a neighbour through a published port must get its answers through the host as well.
+    // A container that reaches a neighbour through a published port must get its answers through
+    // the host as well.
     let mut rules = vec![own().output_is(&bridge.name).destination_was_changed().masquerade()];
     if filtered
         && bridge.masquerade

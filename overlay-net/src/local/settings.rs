@@ -1,6 +1,7 @@
 //! Settings below /proc/sys/net that routed containers and the mesh need.
 //!
-//! Host-wide settings are changed only in such a way that other interfaces and programs behave as before.
+//! Host-wide settings are changed only in such a way that other interfaces and programs behave as
+//! before.
 
 use crate::local::LocalNetError;
 use crate::local::links::write_setting;
@@ -12,10 +13,11 @@ const CONF: &str = "/proc/sys/net/ipv4/conf";
 const CONF_IPV6: &str = "/proc/sys/net/ipv6/conf";
 const RESERVED_PORTS: &str = "/proc/sys/net/ipv4/ip_local_reserved_ports";
 
-/// Keeps the kernel from giving these ports to a socket that asks for any port. Ports that are reserved stay so.
+/// Keeps the kernel from giving these ports to a socket that asks for any port. Ports that are
+/// reserved stay so.
 ///
-/// The mesh binds its ports only once the node has heard from the managers. By then the daemon has sockets that it
-/// keeps for good, so it calls this before it opens the first.
+/// The mesh binds its ports only once the node has heard from the managers. By then the daemon has
+/// sockets that it keeps for good, so it calls this before it opens the first.
 ///
 /// # Errors
 /// When `net.ipv4.ip_local_reserved_ports` can't be read or written.
@@ -26,7 +28,8 @@ pub fn reserve_ports(ports: impl IntoIterator<Item = u16>) -> Result<(), LocalNe
     write_setting(RESERVED_PORTS, &Vec::from_iter(all).join(","))
 }
 
-/// Turns on forwarding, and moves reverse path filtering from the whole host to its single interfaces.
+/// Turns on forwarding, and moves reverse path filtering from the whole host to its single
+/// interfaces.
 pub(crate) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {
     write_setting("/proc/sys/net/ipv4/ip_forward", "1")?;
     move_source_filter()?;
@@ -36,13 +39,15 @@ pub(crate) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {
     Ok(())
 }
 
-/// Turns off reverse path filtering on the tunnel: it delivers packets of clients that no route reaches through it.
+/// Turns off reverse path filtering on the tunnel: it delivers packets of clients that no route
+/// reaches through it.
 pub(crate) fn prepare_tunnel(name: &str) -> Result<(), LocalNetError> {
     write_setting(&format!("{CONF}/{name}/rp_filter"), "0")?;
     accept_loopback_answers(name)
 }
 
-/// Lets replies to local clients at 127.0.0.1 pass through the device. The packet filter keeps others away from 127/8.
+/// Lets replies to local clients at 127.0.0.1 pass through the device. The packet filter keeps
+/// others away from 127/8.
 pub(crate) fn accept_loopback_answers(name: &str) -> Result<(), LocalNetError> {
     write_setting(&format!("{CONF}/{name}/route_localnet"), "1")
 }
@@ -66,8 +71,9 @@ fn interfaces(conf: &str) -> Result<Vec<String>, LocalNetError> {
     Ok(names)
 }
 
-/// The kernel takes the stricter of an interface's `rp_filter` and that of `all`, so `all` must be open for the tunnel
-/// to be. The old value of `all` moves to each interface, and to `default` for future ones.
+/// The kernel takes the stricter of an interface's `rp_filter` and that of `all`, so `all` must be
+/// open for the tunnel to be. The old value of `all` moves to each interface, and to `default` for
+/// future ones.
 fn move_source_filter() -> Result<(), LocalNetError> {
     let all = format!("{CONF}/all/rp_filter");
     let strict = read(&all)?;
@@ -85,8 +91,8 @@ fn move_source_filter() -> Result<(), LocalNetError> {
     write_setting(&all, "0")
 }
 
-/// A host that forwards IPv6 ignores router advertisements, unless its interfaces are set to `2`. Those that accept
-/// them now must keep doing so.
+/// A host that forwards IPv6 ignores router advertisements, unless its interfaces are set to `2`.
+/// Those that accept them now must keep doing so.
 pub(crate) fn forward_ipv6() -> Result<(), LocalNetError> {
     let all = format!("{CONF_IPV6}/all/forwarding");
     if read(&all)? == "1" {

@@ -1,4 +1,5 @@
-//! Several daemons in one network namespace: they choose subnets in turn, and clear away after those that are gone.
+//! Several daemons in one network namespace: they choose subnets in turn, and clear away after
+//! those that are gone.
 //!
 //! They share no file. A bridge's alias names its daemon and that daemon's data root.
 
@@ -18,18 +19,21 @@ const TURN_PAUSE: Duration = Duration::from_millis(5);
 /// Bytes of a data root that fit into a link's alias.
 const HOME_BYTES_MAX: usize = 220;
 
-/// A lock on the network namespace. While it is held, no other daemon chooses a subnet or a member index.
+/// A lock on the network namespace. While it is held, no other daemon chooses a subnet or a member
+/// index.
 pub struct Turn {
     _lock: Option<Flock<File>>,
 }
 
-/// A lock that shows that this daemon runs. While it is held, other daemons leave its bridges alone.
+/// A lock that shows that this daemon runs. While it is held, other daemons leave its bridges
+/// alone.
 pub struct Presence {
     _locked: File,
 }
 
 impl Presence {
-    /// Takes a shared lock on the instance's byte of the network namespace. The kernel drops it with the process.
+    /// Takes a shared lock on the instance's byte of the network namespace. The kernel drops it
+    /// with the process.
     ///
     /// # Errors
     /// `/proc` is not mounted, or the kernel is out of locks.
@@ -40,7 +44,8 @@ impl Presence {
     }
 }
 
-/// The byte that a tag locks. If two tags share a byte, an abandoned bridge is merely removed later.
+/// The byte that a tag locks. If two tags share a byte, an abandoned bridge is merely removed
+/// later.
 fn byte_of(tag: &InstanceTag, kind: i32) -> libc::flock {
     let number = tag.as_str().bytes().fold(0, |number, byte| (number << 7) | i64::from(byte));
     libc::flock {
@@ -89,7 +94,8 @@ impl LocalNet {
         format!("shoal {} {kind} {}", self.tag.as_str(), home.unwrap_or("/"))
     }
 
-    /// Removes the empty bridges of daemons that are down, if they are movable or their data root is gone.
+    /// Removes the empty bridges of daemons that are down, if they are movable or their data root
+    /// is gone.
     ///
     /// # Errors
     /// The first failure.

@@ -1,7 +1,9 @@
-//! The table that sees frames on local bridges. It drops forged ones, and keeps containers apart where that is asked.
+//! The table that sees frames on local bridges. It drops forged ones, and keeps containers apart
+//! where that is asked.
 //!
-//! The host's end of each link carries the container's IPv4 address as its link group. The rules compare frames with
-//! that group, so they don't change when ordinary containers come and go. A link with other addresses has its own chain.
+//! The host's end of each link carries the container's IPv4 address as its link group. The rules
+//! compare frames with that group, so they don't change when ordinary containers come and go. A
+//! link with other addresses has its own chain.
 
 use super::plan::{ContainerRules, Sender};
 use super::ruleset::{add_links, define_links, linked};
@@ -14,8 +16,8 @@ use crate::nft::{
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-// nftables can't compare two registers, but it can look a pair up. These sets hold the matching pairs of group and
-// address, one hexadecimal digit at a time.
+// nftables can't compare two registers, but it can look a pair up. These sets hold the matching
+// pairs of group and address, one hexadecimal digit at a time.
 const OWN_IP: &str = "own_ip";
 const OWN_MAC: &str = "own_mac";
 /// Link . hardware address → the link's own chain.

@@ -66,8 +66,8 @@ pub(super) struct KernelDevice {
     handshakes: Handshakes,
 }
 
-/// The ages of the peers' last handshakes. The kernel dates them by the wall clock, so after a jump of that clock every
-/// session would seem to be over.
+/// The ages of the peers' last handshakes. The kernel dates them by the wall clock, so after a jump
+/// of that clock every session would seem to be over.
 #[derive(Debug, Default)]
 struct Handshakes {
     /// For each key, the kernel's date and its age at the last look.
@@ -96,7 +96,8 @@ impl Handshakes {
 }
 
 impl KernelDevice {
-    /// Whether there is a link of that name that is not the kernel's WireGuard: the userspace device's.
+    /// Whether there is a link of that name that is not the kernel's WireGuard: the userspace
+    /// device's.
     pub(super) async fn is_of_another_kind(name: &str) -> Result<bool, KernelError> {
         let netlink = crate::local::connect().map_err(KernelError::Socket)?;
         let found = crate::local::links::index_of(&netlink, name).await;
@@ -152,7 +153,8 @@ impl KernelDevice {
             wanted.remove(node);
         }
         wanted.extend(update.set);
-        // The device may be an earlier daemon's. Its state for wanted peers, especially their sessions, is kept.
+        // The device may be an earlier daemon's. Its state for wanted peers, especially their
+        // sessions, is kept.
         let found = if update.complete { Some(self.read().await?.peers) } else { None };
         let changes = self.changes_to(&wanted, found.as_ref());
         self.write(changes).await?;
@@ -160,7 +162,8 @@ impl KernelDevice {
         Ok(())
     }
 
-    /// Also updates `moved`. If `found` is `None`, the device is assumed to have the peers that were last configured.
+    /// Also updates `moved`. If `found` is `None`, the device is assumed to have the peers that
+    /// were last configured.
     fn changes_to(
         &mut self,
         wanted: &BTreeMap<NodeId, DevicePeer>,
@@ -229,8 +232,8 @@ impl KernelDevice {
         Ok(())
     }
 
-    /// The drops that the kernel counts: packets whose source address is not their sender's. It drops replayed packets
-    /// silently.
+    /// The drops that the kernel counts: packets whose source address is not their sender's. It
+    /// drops replayed packets silently.
     async fn drops(&self) -> Result<BTreeMap<String, u64>, KernelError> {
         let netlink = crate::local::connect().map_err(KernelError::Socket)?;
         let found = netlink.link().get().match_name(self.name.clone()).execute();
@@ -312,8 +315,8 @@ fn changes_of_unknown(
     changes
 }
 
-/// Removes the peers and addresses that `after` lacks. These changes come last, so an address that moves to another peer
-/// always has one.
+/// Removes the peers and addresses that `after` lacks. These changes come last, so an address that
+/// moves to another peer always has one.
 fn removals<'a>(
     before: impl Iterator<Item = (&'a [u8; 32], &'a BTreeSet<IpNet>)>,
     after: &BTreeMap<[u8; 32], KeyPeer>,
@@ -328,7 +331,8 @@ fn removals<'a>(
             changes.push((*key, Change::Remove));
         }
     }
-    // Before Linux 6.16 a single address can only be removed by moving it to a peer that is then removed.
+    // Before Linux 6.16 a single address can only be removed by moving it to a peer that is then
+    // removed.
     if !bin.allowed.is_empty() {
         changes.push((BIN_KEY, Change::Set { peer: bin, endpoint: false }));
         changes.push((BIN_KEY, Change::Remove));
@@ -349,7 +353,8 @@ fn by_key(
             let in_use = key == active;
             let entry = KeyPeer {
                 endpoint: peer.endpoint,
-                // Both keys get keepalives. If both ends change keys at the same time, neither answers to the old one.
+                // Both keys get keepalives. If both ends change keys at the same time, neither
+                // answers to the old one.
                 keepalive_s: peer.keepalive_s.unwrap_or(0),
                 allowed: if in_use { peer.allowed.clone() } else { BTreeSet::new() },
             };

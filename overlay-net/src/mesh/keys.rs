@@ -52,7 +52,8 @@ pub(super) struct KeyRecord {
     pub(super) port: u16,
 }
 
-/// Deletes the keys: a machine that joins again is another node, and has others. `dir` is where the mesh keeps them.
+/// Deletes the keys: a machine that joins again is another node, and has others. `dir` is where the
+/// mesh keeps them.
 ///
 /// # Errors
 /// When the file can't be removed.
@@ -81,7 +82,8 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Reads the file. One that is missing or does not match its checksum gets a new key, which the peers then learn.
+    /// Reads the file. One that is missing or does not match its checksum gets a new key, which the
+    /// peers then learn.
     pub(super) fn load(dir: &Path) -> Result<Self, KeyError> {
         let path = dir.join(FILE);
         match state::parse(&path, codec::decode::<KeyFile>) {

@@ -1,8 +1,9 @@
 //! The encrypted mesh between nodes: one WireGuard device per node.
 //!
-//! [`Mesh`] makes the node's keys and its device, in the kernel where that has WireGuard, else in `shoal netd`. It
-//! receives the whole mesh for each version of the network state, and sends the device the differences. Addresses and
-//! routes on the device are not its business, and it invents no peer.
+//! [`Mesh`] makes the node's keys and its device, in the kernel where that has WireGuard, else in
+//! `shoal netd`. It receives the whole mesh for each version of the network state, and sends the
+//! device the differences. Addresses and routes on the device are not its business, and it invents
+//! no peer.
 
 mod backend;
 mod choice;
@@ -40,8 +41,8 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    /// Makes or reads the key, and makes the device or takes up the one that is there. It is up afterwards, with the
-    /// peers that it had.
+    /// Makes or reads the key, and makes the device or takes up the one that is there. It is up
+    /// afterwards, with the peers that it had.
     ///
     /// # Errors
     /// When keys or device can't be had.
@@ -63,7 +64,8 @@ impl Mesh {
         self.description.clone()
     }
 
-    /// A number that grows whenever the device may have been recreated, and then has neither addresses nor routes.
+    /// A number that grows whenever the device may have been recreated, and then has neither
+    /// addresses nor routes.
     pub fn device_made(&self) -> watch::Receiver<u64> {
         self.made.clone()
     }

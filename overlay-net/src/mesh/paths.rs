@@ -1,4 +1,5 @@
-//! Decides at which address, or through which relay, to try each peer. It does no I/O, and uses the device's reports.
+//! Decides at which address, or through which relay, to try each peer. It does no I/O, and uses the
+//! device's reports.
 
 use super::types::{MeshPeer, MeshPlan};
 use crate::check::PeerPath;
@@ -13,8 +14,9 @@ use std::time::{Duration, Instant};
 pub(super) const CANDIDATE_GRACE: Duration = Duration::from_secs(5);
 /// How long a peer may be silent everywhere before its packets take the way over another node.
 pub(super) const RELAY_GRACE: Duration = Duration::from_secs(12);
-/// If this many bytes sent to a peer get no answer within `ANSWER_WITHIN`, they are not arriving: probes alone send
-/// more in a second or two. Packets that only keep a path open are not answered, and stay below it.
+/// If this many bytes sent to a peer get no answer within `ANSWER_WITHIN`, they are not arriving:
+/// probes alone send more in a second or two. Packets that only keep a path open are not answered,
+/// and stay below it.
 const UNANSWERED_BYTES_MAX: u64 = 1_000;
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// A session older than this can't be used any more (REJECT_AFTER_TIME of WireGuard).
@@ -44,7 +46,8 @@ impl Search {
         if plan.peers.get(&relay).is_some_and(|peer| peer.relay) {
             let long_ago = now.checked_sub(RELAY_GRACE).unwrap_or(now);
             self.silent_since = Some(long_ago);
-            // Without the counters, old bytes of a session that has not expired yet would pass for an answer.
+            // Without the counters, old bytes of a session that has not expired yet would pass for
+            // an answer.
             self.last_received = LastReceived { at: long_ago, rx_bytes, tx_bytes };
             self.relay = Some(relay);
         }
@@ -79,7 +82,8 @@ impl LastReceived {
         }
         let age = peer.handshake_age_ms.map(Duration::from_millis);
         let in_session = age.is_some_and(|age| age < SESSION_LIFE);
-        // A session stays valid after its path has broken, so unanswered traffic must be checked too.
+        // A session stays valid after its path has broken, so unanswered traffic must be checked
+        // too.
         let unanswered = peer.tx_bytes - self.tx_bytes > UNANSWERED_BYTES_MAX;
         in_session && !(unanswered && now.duration_since(self.at) >= ANSWER_WITHIN)
     }
@@ -198,8 +202,8 @@ impl Paths {
     }
 }
 
-/// The node over which two nodes reach each other. Both ends choose alike, as long as both reach the same relays: the
-/// other end takes packets only from where it would send its own.
+/// The node over which two nodes reach each other. Both ends choose alike, as long as both reach
+/// the same relays: the other end takes packets only from where it would send its own.
 fn relay_for(peer: NodeId, plan: &MeshPlan, alive: &BTreeSet<NodeId>) -> Option<NodeId> {
     plan.peers
         .iter()
@@ -213,7 +217,8 @@ pub(super) fn difference(
     configured: &BTreeMap<NodeId, DevicePeer>,
     wanted: &BTreeMap<NodeId, DevicePeer>,
 ) -> PeerUpdate {
-    // Of two peers with one key the device keeps only one. The other is set again when that one changes or goes.
+    // Of two peers with one key the device keeps only one. The other is set again when that one
+    // changes or goes.
     let keys = |peer: &DevicePeer| std::iter::once(peer.public_key).chain(peer.next_key);
     let changed = configured.iter().filter(|(node, peer)| wanted.get(node) != Some(peer));
     let released: BTreeSet<_> = changed.flat_map(|(_, peer)| keys(peer)).collect();
@@ -270,7 +275,8 @@ mod tests {
         DeviceStatus { peers: [(RELAY, idle), (FAR, far)].into(), drops: BTreeMap::new() }
     }
 
-    /// The direct way broke during a session, the relay took over, and the daemon restarted with `next`.
+    /// The direct way broke during a session, the relay took over, and the daemon restarted with
+    /// `next`.
     fn restarted(next: &MeshPlan) -> (Paths, Instant) {
         let mut paths = Paths::resume(BTreeMap::new());
         let start = Instant::now();

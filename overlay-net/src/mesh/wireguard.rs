@@ -30,8 +30,8 @@ pub(super) struct KeyPeer {
 /// One update's change to a peer.
 pub(super) enum Change {
     Remove,
-    /// Takes its addresses from other peers, and keeps those that it has. The kernel could also replace them all, but
-    /// it drops the peer's packets meanwhile.
+    /// Takes its addresses from other peers, and keeps those that it has. The kernel could also
+    /// replace them all, but it drops the peer's packets meanwhile.
     Set {
         peer: KeyPeer,
         /// The endpoint is new to the kernel; otherwise the kernel's own is more current.
@@ -42,8 +42,8 @@ pub(super) enum Change {
 /// Gives the device its key and its port; 0 is any port. A changed key ends all sessions.
 pub(super) fn set_identity(name: &str, key: &Redacted<[u8; 32]>, port: u16) -> io::Result<()> {
     let before = read_device(name)?;
-    // The port is also set if it is zero. Otherwise the kernel would try the earlier port again, which has turned out to
-    // be taken.
+    // The port is also set if it is zero. Otherwise the kernel would try the earlier port again,
+    // which has turned out to be taken.
     set(name, vec![DeviceAttribute::PrivateKey(key.0), DeviceAttribute::ListenPort(port)])?;
     match before.private_key {
         Some(known) if known.0 == key.0 => Ok(()),
@@ -56,9 +56,9 @@ pub(super) fn write_peers(name: &str, changes: &[([u8; 32], Change)]) -> io::Res
     set_peers(name, changes.iter().flat_map(|(key, change)| entries_of(*key, change)).collect())
 }
 
-/// Starts a handshake with every peer. A changed key ends all sessions, and the kernel only starts one when it has
-/// something to send. That misses a peer that changed its key at the same time, and whose addresses are still on the
-/// old key.
+/// Starts a handshake with every peer. A changed key ends all sessions, and the kernel only starts
+/// one when it has something to send. That misses a peer that changed its key at the same time, and
+/// whose addresses are still on the old key.
 fn greet(name: &str, peers: &BTreeMap<[u8; 32], ReadPeer>) -> io::Result<()> {
     // Turning the keepalive on sends a packet at once.
     for is_on in [false, true] {
@@ -144,7 +144,8 @@ pub(super) fn read_device(name: &str) -> io::Result<ReadDevice> {
             DeviceAttribute::PrivateKey(key) => device.private_key = Some(Redacted(key)),
             DeviceAttribute::ListenPort(port) => device.port = port,
             DeviceAttribute::Peers(entries) => {
-                // A peer with very many addresses comes in several parts; the later ones have only key and addresses.
+                // A peer with very many addresses comes in several parts; the later ones have only
+                // key and addresses.
                 for (key, mut peer) in entries.into_iter().filter_map(read_peer) {
                     let allowed = std::mem::take(&mut peer.allowed);
                     device.peers.entry(key).or_insert(peer).allowed.extend(allowed);

@@ -16,7 +16,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// How often peers are looked after.
 const TICK: Duration = Duration::from_secs(1);
-/// How often peers are checked while one changes its key, if the device can't detect the switch by itself.
+/// How often peers are checked while one changes its key, if the device can't detect the switch by
+/// itself.
 const TICK_DURING_CHANGE: Duration = Duration::from_millis(100);
 /// Time between the key changes of two nodes with kernel devices; longer than a handshake.
 const SWITCH_TURN: Duration = Duration::from_millis(100);
@@ -191,16 +192,16 @@ impl Worker {
         // The file is written first, so that a key that was used is never forgotten.
         self.keep_keys(Keys::switch).await?;
         let used = make_device(&mut self.backend, &self.options, &self.keys, false).await;
-        // The new key is announced only now. Peers that learn of it forget the old key, so they must first have received a
-        // packet with the new one.
+        // The new key is announced only now. Peers that learn of it forget the old key, so they
+        // must first have received a packet with the new one.
         self.describe();
         used?;
         tracing::info!("the node switched to its new WireGuard key");
         Ok(())
     }
 
-    /// Nodes that change their keys together take turns. In the kernel, two handshakes that cross both fail, and the
-    /// next attempt comes after 5 s.
+    /// Nodes that change their keys together take turns. In the kernel, two handshakes that cross
+    /// both fail, and the next attempt comes after 5 s.
     fn switch_turn(&self) -> u32 {
         let own = self.keys.next_public_key();
         let peers = self.configured.iter().flatten();
@@ -292,9 +293,10 @@ impl Worker {
         }
     }
 
-    /// Changes the key after the wall clock was set back. The kernel dates each handshake by that clock, and a peer
-    /// ignores one that is older than the last from the same key. Two such nodes would lose each other within three
-    /// minutes. The userspace device counts on from its start, so it needs no new key.
+    /// Changes the key after the wall clock was set back. The kernel dates each handshake by that
+    /// clock, and a peer ignores one that is older than the last from the same key. Two such nodes
+    /// would lose each other within three minutes. The userspace device counts on from its start,
+    /// so it needs no new key.
     async fn follow_clock(&mut self) -> Result<(), MeshError> {
         let jump = self.clock.look(SystemTime::now().into(), self.started.elapsed());
         if let Some(Jump::Back(step)) = jump.filter(|_| !self.backend.is_userspace()) {

@@ -84,7 +84,8 @@ struct Call {
     answer: Answer,
 }
 
-/// A handle to this instance's netd. It is cheap to clone, and dropping the last clone leaves the process running.
+/// A handle to this instance's netd. It is cheap to clone, and dropping the last clone leaves the
+/// process running.
 #[derive(Debug, Clone)]
 pub struct Netd {
     calls: mpsc::Sender<Call>,
@@ -271,7 +272,8 @@ async fn connect_or_spawn(options: &NetdOptions) -> Result<UnixStream, NetdError
     let start = Instant::now();
     loop {
         match try_connect_or_spawn(options).await {
-            // A netd that is exiting answers no greeting, and still holds the lock that a new one needs.
+            // A netd that is exiting answers no greeting, and still holds the lock that a new one
+            // needs.
             Err(NetdError::Lost | NetdError::Talk { .. } | NetdError::NotReady { .. })
                 if start.elapsed() < EXIT_WAIT_MAX =>
             {
@@ -326,7 +328,8 @@ async fn greet(mut stream: UnixStream, path: &Path) -> Result<Greeted, NetdError
     })
 }
 
-/// Ends a netd of another protocol: the kernel identifies the process at the other end of the socket.
+/// Ends a netd of another protocol: the kernel identifies the process at the other end of the
+/// socket.
 async fn end_other(mut stream: UnixStream, path: &Path) -> Result<(), NetdError> {
     let talk = |err: io::Error| NetdError::Talk { path: path.to_owned(), err: FrameError::Io(err) };
     let peer = stream.peer_cred().map_err(talk)?;
@@ -343,15 +346,16 @@ async fn end_other(mut stream: UnixStream, path: &Path) -> Result<(), NetdError>
     }
 }
 
-/// Starts a netd and waits until its socket is there. Its lifetime is independent of the daemon's: it has a session of
-/// its own, and tokio reaps it should it end before the daemon.
+/// Starts a netd and waits until its socket is there. Its lifetime is independent of the daemon's:
+/// it has a session of its own, and tokio reaps it should it end before the daemon.
 async fn spawn(options: &NetdOptions) -> Result<(), NetdError> {
     let failed = |err| NetdError::Spawn { exe: options.exe.clone(), err };
     let log = options.run_root.join("netd.log");
     let log_file =
         std::fs::OpenOptions::new().create(true).append(true).open(&log).map_err(failed)?;
     let mut child = Command::new(&options.exe)
-        // The name is fixed, because a program called `dockerd` runs the daemon whatever its arguments say.
+        // The name is fixed, because a program called `dockerd` runs the daemon whatever its
+        // arguments say.
         .arg0("shoal")
         .arg("netd")
         .arg("--run-root")
@@ -373,7 +377,8 @@ async fn spawn(options: &NetdOptions) -> Result<(), NetdError> {
     match timeout(START_TIMEOUT, stdout.read_exact(&mut line)).await {
         Ok(Ok(_)) if line == *READY_LINE => Ok(()),
         _ => {
-            // If another netd started first, this one has already exited, so a failure to kill it is ignored.
+            // If another netd started first, this one has already exited, so a failure to kill it
+            // is ignored.
             drop(child.start_kill());
             Err(NetdError::NotReady { log })
         }

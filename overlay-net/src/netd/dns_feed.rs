@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Maximum number of times a push is restarted because netd was replaced.
 const PUSHES_MAX: usize = 5;
 
-/// The earliest netds close the connection at an unknown request. After this many in a row, none is sent any more.
+/// The earliest netds close the connection at an unknown request. After this many in a row, none is
+/// sent any more.
 const HANG_UPS_MAX: usize = 3;
 
 /// A container that gets a resolver, and the name of its stack if it has one.
@@ -39,7 +40,8 @@ struct Told {
 }
 
 impl Told {
-    /// What netd has and what it should have. If only some services have changed, both tables leave the others out.
+    /// What netd has and what it should have. If only some services have changed, both tables leave
+    /// the others out.
     fn tables(&self, state: &NetState, outlook: &Outlook<'_>) -> [DnsTable; 2] {
         let former = Outlook { suspects: &self.suspects, leased: self.leased, ..*outlook };
         let is_alike = (former.suspects, former.leased) == (outlook.suspects, outlook.leased);
@@ -55,10 +57,12 @@ impl Names {
         Self { netd, containers: Arc::default(), told: Arc::default(), hang_ups: Arc::default() }
     }
 
-    /// Makes netd answer from `state`. Sends the differences or, to a new netd, everything, including containers.
+    /// Makes netd answer from `state`. Sends the differences or, to a new netd, everything,
+    /// including containers.
     ///
     /// # Errors
-    /// When netd does not accept the update. Its state is then unknown, so the next update sends everything.
+    /// When netd does not accept the update. Its state is then unknown, so the next update sends
+    /// everything.
     pub async fn update(&self, state: &NetState, outlook: &Outlook<'_>) -> Result<(), NetdError> {
         let mut told = self.told.lock().await;
         let watch = self.netd.generation();
@@ -121,7 +125,8 @@ impl Names {
         self.netd.execute(NetdRequest::DnsClose(id)).await
     }
 
-    /// Makes exactly `running` the containers that have a resolver: once after a start of the daemon.
+    /// Makes exactly `running` the containers that have a resolver: once after a start of the
+    /// daemon.
     ///
     /// # Errors
     /// When netd does not answer.
@@ -150,8 +155,8 @@ impl Names {
         }
     }
 
-    /// Opens the resolvers of all known containers. A container whose namespace is gone is ending; the others do not
-    /// wait for it.
+    /// Opens the resolvers of all known containers. A container whose namespace is gone is ending;
+    /// the others do not wait for it.
     async fn open_all(&self) -> Result<(), NetdError> {
         let all: Vec<_> = self.containers().values().cloned().collect();
         for resolver in all {
@@ -166,7 +171,8 @@ impl Names {
                 }
                 Err(err) => return Err(err),
             }
-            // The resolver was closed while we were opening it, and its sockets would keep the namespace alive.
+            // The resolver was closed while we were opening it, and its sockets would keep the
+            // namespace alive.
             if !self.containers().contains_key(&id) {
                 self.netd.execute(NetdRequest::DnsClose(id)).await?;
             }
@@ -181,15 +187,16 @@ impl Names {
         self.netd.execute(NetdRequest::DnsOpen(container)).await
     }
 
-    /// Sends a request that an older netd does not know. Such a netd must go on answering all other names.
+    /// Sends a request that an older netd does not know. Such a netd must go on answering all other
+    /// names.
     async fn send_if_known(&self, request: NetdRequest) -> Result<(), NetdError> {
         if self.hang_ups.load(Ordering::Relaxed) >= HANG_UPS_MAX {
             return Ok(());
         }
         match self.netd.execute(request).await {
             Ok(()) => self.hang_ups.store(0, Ordering::Relaxed),
-            // If netd has really exited, the next one gets the whole state again. One that keeps hanging up is too old for
-            // the request.
+            // If netd has really exited, the next one gets the whole state again. One that keeps
+            // hanging up is too old for the request.
             Err(NetdError::Lost) => {
                 if self.hang_ups.fetch_add(1, Ordering::Relaxed) + 1 == HANG_UPS_MAX {
                     tracing::warn!(

@@ -1,4 +1,5 @@
-//! The engine's side of netd: keeps it in line with what local containers need, also after either was killed.
+//! The engine's side of netd: keeps it in line with what local containers need, also after either
+//! was killed.
 
 use super::client::{Netd, NetdError, NetdOptions};
 use super::protocol::{LocalNeeds, NetdRequest};
@@ -13,7 +14,8 @@ use tokio::sync::{RwLock, watch};
 pub struct LocalFeed {
     options: NetdOptions,
     wanted: Mutex<BTreeMap<ContainerId, LocalNeeds>>,
-    /// Single changes take this lock shared. A full resend takes it exclusively, so that it never undoes a change.
+    /// Single changes take this lock shared. A full resend takes it exclusively, so that it never
+    /// undoes a change.
     netd: RwLock<Option<Netd>>,
 }
 

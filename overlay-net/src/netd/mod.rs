@@ -1,8 +1,9 @@
 //! `shoal netd`: the part of a node's data plane that must keep running while the daemon restarts.
 //!
-//! It holds the userspace WireGuard device, the resolvers of containers, and the responder to other nodes' probes. The
-//! daemon starts it, configures it over `netd.sock` below its run root, and may end or crash at any time: netd keeps
-//! running with its last configuration. It decides nothing by itself, and keeps nothing on disk.
+//! It holds the userspace WireGuard device, the resolvers of containers, and the responder to other
+//! nodes' probes. The daemon starts it, configures it over `netd.sock` below its run root, and may
+//! end or crash at any time: netd keeps running with its last configuration. It decides nothing by
+//! itself, and keeps nothing on disk.
 
 mod client;
 mod device;

@@ -41,13 +41,15 @@ pub enum NetdMainError {
     Runtime(#[source] io::Error),
 }
 
-/// Runs netd until it receives a stop request or its run root is gone. Its kernel objects disappear with it.
+/// Runs netd until it receives a stop request or its run root is gone. Its kernel objects disappear
+/// with it.
 ///
 /// # Errors
 /// When it can't begin.
 pub fn main(args: &NetdArgs) -> Result<(), NetdMainError> {
-    // A session of its own: no terminal and no process group of the daemon can end it. It fails for a process that
-    // leads a group already, as when a person starts it from a shell; then nothing is to be done.
+    // A session of its own: no terminal and no process group of the daemon can end it. It fails for
+    // a process that leads a group already, as when a person starts it from a shell; then nothing
+    // is to be done.
     if let Err(errno) = nix::unistd::setsid() {
         tracing::trace!(%errno, "failed to start a new session");
     }
@@ -64,7 +66,8 @@ pub fn main(args: &NetdArgs) -> Result<(), NetdMainError> {
     runtime.block_on(serve(&args.run_root))
 }
 
-/// Raises the limit on open files. Two sockets per container and one per upstream query exceed the usual limit.
+/// Raises the limit on open files. Two sockets per container and one per upstream query exceed the
+/// usual limit.
 fn allow_many_files() {
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
@@ -124,8 +127,8 @@ fn say_ready() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns when the socket at `path` is no longer the one that was created, which makes this process unreachable for
-/// good.
+/// Returns when the socket at `path` is no longer the one that was created, which makes this
+/// process unreachable for good.
 async fn gone(path: &Path, inode: u64) {
     let mut beat = tokio::time::interval(WATCH_PERIOD);
     loop {

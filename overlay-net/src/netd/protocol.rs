@@ -1,7 +1,8 @@
 //! The protocol between the daemon and `shoal netd`.
 //!
-//! A frame is `u32 LE length | FRAMING_VERSION | bincode`. The framing, [`Hello`] and [`Welcome`] are frozen, so any
-//! two versions can compare their protocols. docs/explanations/shim-and-netd.md says how the rest can grow.
+//! A frame is `u32 LE length | FRAMING_VERSION | bincode`. The framing, [`Hello`] and [`Welcome`]
+//! are frozen, so any two versions can compare their protocols. docs/explanations/shim-and-netd.md
+//! says how the rest can grow.
 
 #[cfg(test)]
 mod frozen;
@@ -78,19 +79,23 @@ pub enum NetdRequest {
     Responder(Option<Ipv4Addr>),
     /// These ports of the host are kept for the cluster, and no others.
     Ports(PortClaims),
-    /// The process ends, and takes the device with it. While it serves the engine, it only forgets the cluster.
+    /// The process ends, and takes the device with it. While it serves the engine, it only forgets
+    /// the cluster.
     Stop,
     /// Replaces the engine's needs for a container.
     Local(ContainerId, LocalNeeds),
     /// The engine needs nothing for any container except these.
     LocalOnly(Vec<ContainerId>),
-    /// The stacks and host names of services. It comes before the [`Self::DnsTable`] with their other names.
+    /// The stacks and host names of services. It comes before the [`Self::DnsTable`] with their
+    /// other names.
     DnsServices(DnsServiceUpdate),
-    /// The stack of a container. It comes before its [`Self::DnsOpen`], and holds until its [`Self::DnsClose`].
+    /// The stack of a container. It comes before its [`Self::DnsOpen`], and holds until its
+    /// [`Self::DnsClose`].
     DnsStack(ContainerId, String),
 }
 
-/// The services that netd provides to a container independently of any cluster. The default is none.
+/// The services that netd provides to a container independently of any cluster. The default is
+/// none.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LocalNeeds {
     pub names: Option<LocalNames>,
@@ -174,7 +179,8 @@ pub struct DevicePeer {
     pub public_key: [u8; 32],
     /// The peer's next key. Packets that use it are accepted too.
     pub next_key: Option<[u8; 32]>,
-    /// The address at which to try the peer, unless the device has heard it elsewhere since. `None` waits for the peer.
+    /// The address at which to try the peer, unless the device has heard it elsewhere since. `None`
+    /// waits for the peer.
     pub endpoint: Option<SocketAddr>,
     /// The addresses that are routed to the peer.
     pub allowed: BTreeSet<IpNet>,

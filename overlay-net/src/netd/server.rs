@@ -129,7 +129,8 @@ async fn converse(core: Arc<Core>, stream: UnixStream) -> Result<(), protocol::F
     };
     protocol::send(&mut writer, &welcome).await?;
     if hello.protocol != PROTOCOL_VERSION {
-        // The daemon decides whether to replace this process. Until then, the connection stays open.
+        // The daemon decides whether to replace this process. Until then, the connection stays
+        // open.
         protocol::receive::<Hello>(&mut reader).await?;
         return Ok(());
     }
@@ -170,7 +171,8 @@ async fn take(
             }
             _ => core.serves_cluster.store(!matches!(body, NetdRequest::Stop), Ordering::Relaxed),
         }
-        // Entering namespaces takes a while, and containers do not wait for each other. All else keeps its order.
+        // Entering namespaces takes a while, and containers do not wait for each other. All else
+        // keeps its order.
         if matches!(
             body,
             NetdRequest::DnsOpen(_) | NetdRequest::DnsClose(_) | NetdRequest::Local(..)

@@ -248,8 +248,9 @@ impl Batch {
         self.steps.is_empty()
     }
 
-    /// The bytes to send, and what each message does. Only the last message is acknowledged if it is taken, since
-    /// thousands of acknowledgements would overflow the socket; a refused one is always answered.
+    /// The bytes to send, and what each message does. Only the last message is acknowledged if it
+    /// is taken, since thousands of acknowledgements would overflow the socket; a refused one is
+    /// always answered.
     pub(crate) fn finish(mut self) -> (Vec<u8>, Vec<String>) {
         if let Some(at) = self.last_message {
             let flags = u16::from_ne_bytes([self.bytes[at + 6], self.bytes[at + 7]]) | NLM_F_ACK;

@@ -129,7 +129,8 @@ impl Expr {
         Self::new("bitwise", data)
     }
 
-    /// Connection tracking state or status bits (32 bits, host order): `NFT_CT_STATE` 0, `NFT_CT_STATUS` 2.
+    /// Connection tracking state or status bits (32 bits, host order): `NFT_CT_STATE` 0,
+    /// `NFT_CT_STATUS` 2.
     pub(super) fn conntrack(key: u32, register: u32) -> Self {
         Self::new("ct", Attrs::default().be32(1, register).be32(2, key))
     }
@@ -281,7 +282,8 @@ impl Expr {
         Self::new("dynset", data)
     }
 
-    /// Changes the source or the destination address of a family, and the port if there is a register for it.
+    /// Changes the source or the destination address of a family, and the port if there is a
+    /// register for it.
     pub(crate) fn nat(kind: Nat, family: Family, address_register: u32, port: Option<u32>) -> Self {
         const NF_NAT_RANGE_PROTO_SPECIFIED: u32 = 2;
         const NF_NAT_RANGE_MAP_IPS: u32 = 1;
@@ -352,7 +354,8 @@ impl Expr {
         Self::new("exthdr", data)
     }
 
-    /// Looks a key up in a set; in a map, with `value_register`, loads the value. No match ends the rule.
+    /// Looks a key up in a set; in a map, with `value_register`, loads the value. No match ends the
+    /// rule.
     pub(crate) fn lookup(set: &str, key_register: u32, value_register: Option<u32>) -> Self {
         let mut data = Attrs::default().text(1, set).be32(2, key_register);
         if let Some(register) = value_register {

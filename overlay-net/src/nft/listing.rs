@@ -27,8 +27,8 @@ fn outlines(family: u8, table: &str, chain: &str) -> Result<Vec<Vec<String>>, Nf
     Ok(rules.iter().map(outline).collect())
 }
 
-/// Where the kernel's table is not as `model`: in the kinds of expressions of each rule, or in the keys and data of a
-/// set. Not for sets that learn or hold ranges.
+/// Where the kernel's table is not as `model`: in the kinds of expressions of each rule, or in the
+/// keys and data of a set. Not for sets that learn or hold ranges.
 pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<String>, NftError> {
     if !table_exists(family, table)? {
         return Ok(vec![format!("table `{table}` of family {family} is gone")]);
@@ -54,7 +54,8 @@ pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<
     Ok(found)
 }
 
-/// `model`, with what the kernel's maps of the same names have learnt. A table written from it forgets nothing.
+/// `model`, with what the kernel's maps of the same names have learnt. A table written from it
+/// forgets nothing.
 pub(crate) fn with_learnt(mut model: Model, family: u8, table: &str) -> Result<Model, NftError> {
     for (name, set) in &mut model.sets {
         if set.definition.learns_for_ms.is_some() {

@@ -1,7 +1,7 @@
 //! nftables over netlink: just the messages and expressions that our rule sets are made of.
 //!
-//! Format: include/uapi/linux/netfilter/nf_tables.h. A [`Batch`] is one transaction: the kernel applies all of it or
-//! nothing. The `nft` program is never run; tests use it as a witness.
+//! Format: include/uapi/linux/netfilter/nf_tables.h. A [`Batch`] is one transaction: the kernel
+//! applies all of it or nothing. The `nft` program is never run; tests use it as a witness.
 
 mod attrs;
 mod batch;

@@ -72,8 +72,8 @@ impl Model {
         batch
     }
 
-    /// The transaction from `self`, which is in force, to `wanted`. Returns `None` if a set or a base chain has changed
-    /// its definition, so that only `replace` can do it.
+    /// The transaction from `self`, which is in force, to `wanted`. Returns `None` if a set or a
+    /// base chain has changed its definition, so that only `replace` can do it.
     pub(crate) fn changes_to(&self, wanted: &Self, family: u8, table: &str) -> Option<Batch> {
         let kept = |name: &String, set: &SetModel| {
             let now = wanted.sets.get(name);
@@ -92,7 +92,8 @@ impl Model {
         Some(batch)
     }
 
-    /// Replaces the part `before` of this table by `after`, as the transaction from the one to the other does.
+    /// Replaces the part `before` of this table by `after`, as the transaction from the one to the
+    /// other does.
     pub(crate) fn follow(&mut self, before: &Self, after: Self) {
         for name in before.chains.keys() {
             self.chains.remove(name);

@@ -47,8 +47,8 @@ impl Rule {
             .with(Expr::differs(super::REG0, &[0; 4]))
     }
 
-    /// Matches `ct status dnat`. There is no negated form, as a packet that conntrack calls invalid would match
-    /// neither.
+    /// Matches `ct status dnat`. There is no negated form, as a packet that conntrack calls invalid
+    /// would match neither.
     pub(crate) fn destination_was_changed(self) -> Self {
         const IPS_DST_NAT: u32 = 1 << 5;
         self.with(Expr::conntrack(2, super::REG0))
@@ -92,12 +92,14 @@ impl Rule {
         self.with(Expr::network_header(offset, family.address_bytes(), register))
     }
 
-    /// Matches if the input interface's name starts with `prefix`, or if it does not when `so` is false.
+    /// Matches if the input interface's name starts with `prefix`, or if it does not when `so` is
+    /// false.
     pub(crate) fn input_starts(self, prefix: &str, so: bool) -> Self {
         self.with(Expr::meta(Meta::InputName, super::REG0)).with(starts(prefix, so))
     }
 
-    /// Matches if the output interface's name starts with `prefix`, or if it does not when `so` is false.
+    /// Matches if the output interface's name starts with `prefix`, or if it does not when `so` is
+    /// false.
     pub(crate) fn output_starts(self, prefix: &str, so: bool) -> Self {
         self.with(Expr::meta(Meta::OutputName, super::REG0)).with(starts(prefix, so))
     }

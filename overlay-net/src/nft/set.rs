@@ -81,7 +81,8 @@ pub(crate) enum SetValue {
 pub(crate) enum Value {
     Data(Vec<u8>),
     Goto(String),
-    /// Like `Goto`, but a packet comes back if that chain decides nothing, as one does that is just being deleted.
+    /// Like `Goto`, but a packet comes back if that chain decides nothing, as one does that is just
+    /// being deleted.
     Jump(String),
 }
 
@@ -107,7 +108,8 @@ fn verdict_jump(chain: &str) -> Attrs {
     Attrs::default().bytes(1, &NFT_JUMP.to_be_bytes()).text(2, chain)
 }
 
-/// An element of a set: a key, or in interval sets a range from `key` to before `end` (`None`: to the last).
+/// An element of a set: a key, or in interval sets a range from `key` to before `end` (`None`: to
+/// the last).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Element {
     pub(crate) key: Vec<u8>,

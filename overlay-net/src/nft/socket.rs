@@ -46,7 +46,8 @@ fn open() -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// A netlink message must fit the send buffer as a whole, and the usual limit is too small for a large table.
+/// A netlink message must fit the send buffer as a whole, and the usual limit is too small for a
+/// large table.
 fn make_room(socket: &Socket, bytes: usize) -> io::Result<()> {
     let size = libc::c_int::try_from(bytes + SEND_BUFFER_SPARE_BYTES).unwrap_or(libc::c_int::MAX);
     // SAFETY: the option's value is one `c_int`, which `size` is, and the descriptor is open.
@@ -72,7 +73,8 @@ pub(crate) fn commit(table: &str, batch: Batch) -> Result<(), NftError> {
     Session::default().commit(table, batch)
 }
 
-/// Keeps its socket between transactions. Closing one soon after a transaction waits for an RCU grace period.
+/// Keeps its socket between transactions. Closing one soon after a transaction waits for an RCU
+/// grace period.
 #[derive(Debug, Default)]
 pub(crate) struct Session(Option<Socket>);
 
@@ -107,7 +109,8 @@ fn transact(socket: &Socket, table: &str, batch: Batch) -> Result<(), NftError> 
             if message.errno() != 0 && refused.is_none() {
                 let step = match sequence.checked_sub(1).and_then(|i| steps.get(i)) {
                     Some(step) => step.clone(),
-                    // The frame of the batch itself is refused (no rights, no nf_tables): no other answer follows.
+                    // The frame of the batch itself is refused (no rights, no nf_tables): no other
+                    // answer follows.
                     None => "begin a transaction".to_owned(),
                 };
                 let err = io::Error::from_raw_os_error(message.errno());
@@ -143,8 +146,8 @@ fn counter_in(body: &[u8]) -> Option<(String, (u64, u64))> {
     Some((name.to_owned(), (number(2)?, number(1)?)))
 }
 
-/// These questions do not block: the kernel answers at once, without the lock that transactions take. So a periodic check
-/// needs neither a thread nor a new socket for them.
+/// These questions do not block: the kernel answers at once, without the lock that transactions
+/// take. So a periodic check needs neither a thread nor a new socket for them.
 impl Session {
     /// Asks for one object, in the namespace of the first call.
     pub(super) fn ask(&mut self, kind: u16, family: u8, attrs: &Attrs) -> io::Result<Vec<Vec<u8>>> {

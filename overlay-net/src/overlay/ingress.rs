@@ -1,4 +1,5 @@
-//! The state of a node's proxy: a pure function of the network state and the node's local knowledge.
+//! The state of a node's proxy: a pure function of the network state and the node's local
+//! knowledge.
 
 use crate::probe::Outlook;
 use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute, Silence};
@@ -17,7 +18,8 @@ pub struct IngressBasis {
 }
 
 impl IngressBasis {
-    /// Moves on to these inputs, and returns whether they may give another state. That costs as much as their changes.
+    /// Moves on to these inputs, and returns whether they may give another state. That costs as
+    /// much as their changes.
     pub(super) fn advance(&mut self, net: &NetState, outlook: Outlook<'_>) -> bool {
         let now =
             Self { net: net.clone(), suspects: outlook.suspects.clone(), leased: outlook.leased };

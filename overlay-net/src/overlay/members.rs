@@ -1,4 +1,5 @@
-//! Members that share a network namespace. Each takes an index, finds the others, and cleans up after dead ones.
+//! Members that share a network namespace. Each takes an index, finds the others, and cleans up
+//! after dead ones.
 //!
 //! They share no file. The alias of a member's mesh device and tunnel says who it is.
 
@@ -62,7 +63,8 @@ impl Occupant {
             ),
             node_id: node_id.parse().ok(),
             data_root: path(data_root),
-            // A run root with the same path as ours must be another directory, in another mount namespace.
+            // A run root with the same path as ours must be another directory, in another mount
+            // namespace.
             run_root: path(run_root).filter(|root| root != own_run_root),
             ..unnamed
         })
@@ -129,7 +131,8 @@ impl Occupant {
         Netd::start(options).await.map(Some)
     }
 
-    /// Removes this member's overlay. If its daemon returns, it builds the overlay again, as after a reboot.
+    /// Removes this member's overlay. If its daemon returns, it builds the overlay again, as after
+    /// a reboot.
     async fn remove(&self, netlink: &Handle, own: &OverlayOptions) -> Result<(), ApplyError> {
         tracing::info!(data_root = ?self.data_root, "removing the overlay of a daemon that is gone");
         let requests = [
@@ -163,7 +166,8 @@ impl Occupant {
     }
 }
 
-/// Removes what the kernel has of the overlay of `instance`, and ends its netd. Returns whether there was anything.
+/// Removes what the kernel has of the overlay of `instance`, and ends its netd. Returns whether
+/// there was anything.
 pub(super) async fn remove_own(
     netlink: &Handle,
     instance: &InstanceTag,
@@ -183,7 +187,8 @@ pub(super) async fn remove_own(
         .iter()
         .filter_map(|link| Occupant::of(link, run_root))
         .partition(|it| it.tag == *instance);
-    // Routing rules are found by member index. If no link shows ours, a free index leaves other members' rules alone.
+    // Routing rules are found by member index. If no link shows ours, a free index leaves other
+    // members' rules alone.
     let free = (0..MEMBERS_MAX)
         .map(MemberIndex)
         .find(|member_index| others.iter().all(|it| it.member_index != *member_index));
@@ -220,8 +225,8 @@ pub(super) fn plane_options(
     }
 }
 
-/// Returns this member's index from before its restart, or else the lowest free one. The caller must hold the
-/// namespace's `Turn`.
+/// Returns this member's index from before its restart, or else the lowest free one. The caller
+/// must hold the namespace's `Turn`.
 pub(super) async fn take(
     netlink: &Handle,
     options: &OverlayOptions,
@@ -273,7 +278,8 @@ pub(super) async fn starts_afresh(
     member_index.0 == 0 && matches!(links::index_of(netlink, &mesh).await, Ok(None))
 }
 
-/// Whether another node advertises an address of this machine. Only then is it worth looking for siblings.
+/// Whether another node advertises an address of this machine. Only then is it worth looking for
+/// siblings.
 pub(super) fn may_have_siblings(state: &NetState, node_id: NodeId) -> bool {
     let Some(own) = state.nodes.get(&node_id) else { return false };
     let others = state.nodes.values().filter(|node| node.id != node_id);
@@ -282,7 +288,8 @@ pub(super) fn may_have_siblings(state: &NetState, node_id: NodeId) -> bool {
         .any(|addr| addr.ip().is_loopback() || own.machine_addrs.contains(&addr.ip()))
 }
 
-/// Finds the other members in this network namespace from the kernel's links, never from what a node reports.
+/// Finds the other members in this network namespace from the kernel's links, never from what a
+/// node reports.
 pub(super) async fn siblings(
     netlink: &Handle,
     options: &OverlayOptions,
@@ -308,7 +315,8 @@ mod tests {
         let container = format!("{}1", names.container_prefix);
         let here = "/";
         let gone = "/no/such/root";
-        // Each case has the roots if the alias names them, the link, and whether the daemon is in our cluster.
+        // Each case has the roots if the alias names them, the link, and whether the daemon is in
+        // our cluster.
         for (roots, link, is_sibling, expected) in [
             (None, container.as_str(), false, false),
             (None, "lo", false, true),

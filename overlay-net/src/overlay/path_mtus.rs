@@ -1,5 +1,5 @@
-//! Finds the path MTU to other nodes, from the probes and from the machine's own devices. Larger packets would arrive
-//! too, but in two fragments each.
+//! Finds the path MTU to other nodes, from the probes and from the machine's own devices. Larger
+//! packets would arrive too, but in two fragments each.
 
 use crate::mesh::MESH_MTU;
 use crate::probe::Narrow;
@@ -25,7 +25,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(30);
 pub(super) struct PathMtus(BTreeMap<SocketAddr, (Instant, u32)>);
 
 impl PathMtus {
-    /// Returns the path MTU of each of `nodes` whose path takes smaller packets than the mesh device.
+    /// Returns the path MTU of each of `nodes` whose path takes smaller packets than the mesh
+    /// device.
     pub(super) fn narrow<'a>(
         &mut self,
         nodes: impl Iterator<Item = &'a NetNode>,

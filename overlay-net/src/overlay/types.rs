@@ -15,7 +15,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long `OverlayHandle::attach` waits for a state that has the container's networks and addresses.
+/// How long `OverlayHandle::attach` waits for a state that has the container's networks and
+/// addresses.
 pub const ATTACH_WAIT: Duration = Duration::from_secs(5);
 
 /// Settings for starting a node's overlay.
@@ -51,17 +52,20 @@ pub struct OverlayAttach {
     pub name: String,
     /// The path of the container's network namespace.
     pub netns: PathBuf,
-    /// The container's addresses, one endpoint per network. The first network that is not internal is its way out.
+    /// The container's addresses, one endpoint per network. The first network that is not internal
+    /// is its way out.
     pub endpoints: Vec<Endpoint>,
-    /// The numbers of the container's interfaces (0 is `eth0`), in the order of its endpoints. They don't change when
-    /// networks are added or removed.
+    /// The numbers of the container's interfaces (0 is `eth0`), in the order of its endpoints. They
+    /// don't change when networks are added or removed.
     pub interfaces: Vec<u16>,
-    /// Whether an overlay carries the container's default route, rather than an interface of another kind.
+    /// Whether an overlay carries the container's default route, rather than an interface of
+    /// another kind.
     pub way_out: bool,
     pub dns: DnsOptions,
     /// The stack whose names take precedence in the container's lookups.
     pub stack: Option<String>,
-    /// The MTU of the container's interfaces in bytes. `None` takes the network's, or what the path allows.
+    /// The MTU of the container's interfaces in bytes. `None` takes the network's, or what the path
+    /// allows.
     pub mtu: Option<u32>,
 }
 

@@ -1,8 +1,9 @@
 //! Keeps a node in line with the newest state: mesh, kernel, names, probes.
 //!
-//! One loop applies changes; callers update its inputs and wake it. It is level-triggered: each round takes the newest
-//! state, the suspects of the moment and the lease. If only services and tasks have changed, it looks only at those.
-//! Any other round, and one in every 30 s, does the whole work. Failures are retried.
+//! One loop applies changes; callers update its inputs and wake it. It is level-triggered: each
+//! round takes the newest state, the suspects of the moment and the lease. If only services and
+//! tasks have changed, it looks only at those. Any other round, and one in every 30 s, does the
+//! whole work. Failures are retried.
 
 use super::attachments::{attached, interface_name, missing, no_network, resolver};
 use super::members::{self, Occupant};
@@ -241,7 +242,8 @@ impl Worker {
         Some(node.mesh.ipv4)
     }
 
-    /// Waits until the state in force has the networks and leases for the endpoints, and returns it.
+    /// Waits until the state in force has the networks and leases for the endpoints, and returns
+    /// it.
     async fn state_with(&self, endpoints: &[Endpoint]) -> Result<Arc<NetState>, OverlayError> {
         let node = self.options.node_id;
         let deadline = Instant::now() + ATTACH_WAIT;
@@ -265,8 +267,8 @@ impl Worker {
     }
 
     fn interfaces(&self, spec: &OverlayAttach, state: &NetState) -> Vec<InterfaceSpec> {
-        // The ingress network carries the default route only if it is the container's only network. Otherwise it serves
-        // only the published ports.
+        // The ingress network carries the default route only if it is the container's only network.
+        // Otherwise it serves only the published ports.
         let only = spec.endpoints.len() == 1;
         let way_out = spec.endpoints.iter().position(|endpoint| {
             let network = state.networks.get(&endpoint.network_id);
@@ -420,7 +422,8 @@ impl Worker {
         stopped.map_err(OverlayError::Netd)
     }
 
-    /// The prober of the node's own address in the mesh. A new one starts with `peers` and `recalled`.
+    /// The prober of the node's own address in the mesh. A new one starts with `peers` and
+    /// `recalled`.
     fn prober(
         &self,
         address: Option<Ipv4Addr>,
@@ -526,7 +529,8 @@ struct Rounds {
     claimed: Option<PortClaims>,
     /// The ports that netd could not reserve.
     taken_ports: Arc<BTreeSet<HostPort>>,
-    /// Whether other members may share this network namespace. No state announces when one starts or stops.
+    /// Whether other members may share this network namespace. No state announces when one starts
+    /// or stops.
     crowded: bool,
     siblings: BTreeMap<NodeId, Occupant>,
     report: watch::Sender<Done>,
@@ -621,7 +625,8 @@ impl Rounds {
         worker: &Worker,
         state: &NetState,
     ) -> Result<(), OverlayError> {
-        // The state lacks the nodes that share no network with this one, and one of them may hold a port.
+        // The state lacks the nodes that share no network with this one, and one of them may hold a
+        // port.
         self.crowded = !self.taken_ports.is_empty()
             || members::may_have_siblings(state, worker.options.node_id);
         if !self.crowded {
@@ -638,8 +643,8 @@ impl Rounds {
         Ok(())
     }
 
-    /// Keeps published ports from the host's processes, and finds out which of them a process has already. Runs before
-    /// they are published, so no process loses a port that it holds.
+    /// Keeps published ports from the host's processes, and finds out which of them a process has
+    /// already. Runs before they are published, so no process loses a port that it holds.
     async fn claim(
         &mut self,
         worker: &Worker,
@@ -647,7 +652,8 @@ impl Rounds {
         anew: bool,
     ) -> Result<(), OverlayError> {
         let claims = ports::claims_of(state);
-        // A claim on address blocks depends on the host's current addresses, so it must be made again each time.
+        // A claim on address blocks depends on the host's current addresses, so it must be made
+        // again each time.
         let certain = claims.values().all(BTreeSet::is_empty);
         let same = self.claimed.as_ref() == Some(&claims);
         if same && !anew && certain && self.taken_ports.is_empty() {
@@ -673,7 +679,8 @@ impl Rounds {
         Ok(())
     }
 
-    /// Returns whether the kernel matches the view, and the first failure. Every part runs even if others fail.
+    /// Returns whether the kernel matches the view, and the first failure. Every part runs even if
+    /// others fail.
     async fn round(
         &mut self,
         worker: &Worker,

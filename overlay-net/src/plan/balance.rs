@@ -1,12 +1,14 @@
 //! Virtual addresses and published ports: which connection goes to which task.
 //!
-//! Whenever a rule, or an element that leads to a chain, is added, the kernel validates every chain of the table. So
-//! virtual addresses share one chain for each family, and a service is only elements of plain sets and maps there. A
-//! change of it then costs the same among any number of services.
+//! Whenever a rule, or an element that leads to a chain, is added, the kernel validates every chain
+//! of the table. So virtual addresses share one chain for each family, and a service is only
+//! elements of plain sets and maps there. A change of it then costs the same among any number of
+//! services.
 //!
-//! A published port has a chain of its own, and so has a virtual address that is sticky or has very many backends. Its
-//! rules pick a backend per connection, at random or by the client's address, in a map that belongs to the rule; so a
-//! change of backends replaces one chain and touches nothing else. Without backends, a connection is refused at once.
+//! A published port has a chain of its own, and so has a virtual address that is sticky or has very
+//! many backends. Its rules pick a backend per connection, at random or by the client's address, in
+//! a map that belongs to the rule; so a change of backends replaces one chain and touches nothing
+//! else. Without backends, a connection is refused at once.
 
 use super::input::PlanInput;
 use super::marks::{self, OUTGOING, PUBLISHED};
@@ -27,7 +29,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// Clients that a service with sticky connections remembers at most, per chain and family.
 const STICKY_CLIENTS_MAX: u32 = 65_536;
 
-/// The most backends of a virtual address in the shared chain. Each place is a rule that new connections pass.
+/// The most backends of a virtual address in the shared chain. Each place is a rule that new
+/// connections pass.
 const SHARED_BACKENDS_MAX: u32 = 16;
 
 /// All virtual addresses, for each family.
@@ -86,8 +89,9 @@ pub(super) fn members(state: &NetState) -> Members<'_> {
     members
 }
 
-/// The addresses of a task that published ports lead to: those in the service's first network, or in its only one. Where
-/// that has no IPv6, the task has an address for it in the network of published ports.
+/// The addresses of a task that published ports lead to: those in the service's first network, or
+/// in its only one. Where that has no IPv6, the task has an address for it in the network of
+/// published ports.
 pub(super) fn ingress_addresses(
     service: &NetService,
     member: &NetEndpoint,
@@ -140,7 +144,8 @@ fn add_vips(
         if let Some(chain) = &own_chain {
             backends.add_chain(chain, Vec::new(), sets, chains);
         }
-        // A packet that meets the change from one way to the other may miss both, and then takes the first place.
+        // A packet that meets the change from one way to the other may miss both, and then takes
+        // the first place.
         let places = if is_shared { SHARED_BACKENDS_MAX } else { 1 };
         for vip in std::iter::once(IpAddr::V4(vip.ipv4)).chain(vip.ipv6.map(IpAddr::V6)) {
             sets.put_address(VIRTUAL, vip, None);
@@ -154,7 +159,8 @@ fn add_vips(
     }
 }
 
-/// The map from virtual addresses to their first, second or later backend, without the suffix of its family.
+/// The map from virtual addresses to their first, second or later backend, without the suffix of
+/// its family.
 fn backends_at(place: u32) -> String {
     format!("backend{place}_v")
 }
@@ -173,11 +179,12 @@ pub(super) fn define_sets(sets: &mut Sets) {
     }
 }
 
-/// Adds the chain that all virtual addresses of a family share, and returns the rule that sends packets of containers
-/// there.
+/// Adds the chain that all virtual addresses of a family share, and returns the rule that sends
+/// packets of containers there.
 ///
-/// The chain goes from the last place to the first, and takes the backend at place `n`, if there is one, with a
-/// probability of 1/n. That gives each backend the same share, though no rule knows how many there are.
+/// The chain goes from the last place to the first, and takes the backend at place `n`, if there is
+/// one, with a probability of 1/n. That gives each backend the same share, though no rule knows how
+/// many there are.
 pub(super) fn add_shared_chain(
     family: Family,
     container_prefix: &str,
@@ -199,7 +206,8 @@ pub(super) fn add_shared_chain(
         let drawn = of_family().with(Expr::random(REG0, place)).with(Expr::equals(REG0, &[0; 4]));
         to_backend(drawn, place)
     }));
-    // On older kernels, a look-up can miss an element that is replaced at that very moment. The second one finds it.
+    // On older kernels, a look-up can miss an element that is replaced at that very moment. The
+    // second one finds it.
     rules.extend([to_backend(of_family(), 1), to_backend(of_family(), 1)]);
     rules.extend(refusals());
     let chain = named("to_virtual");
@@ -250,7 +258,8 @@ fn add_port(
     backends.add_chain(chain, rules, sets, chains);
 }
 
-/// The connection mark for each backend of a published port, which says whether it is here or on which other node.
+/// The connection mark for each backend of a published port, which says whether it is here or on
+/// which other node.
 fn marks_of(
     input: &PlanInput<'_>,
     service: &NetService,
@@ -271,7 +280,8 @@ fn marks_of(
     found
 }
 
-/// Sends a port's traffic to a service's chain: directly if there is only one, or else by the destination address.
+/// Sends a port's traffic to a service's chain: directly if there is only one, or else by the
+/// destination address.
 fn lead_to_services(
     protocol: Protocol,
     port: u16,
@@ -311,7 +321,8 @@ fn ranges(family: Family) -> SetDefinition {
     SetDefinition::of(family.key()).ranges()
 }
 
-/// The networks of a family as elements of a set of ranges. Overlapping or adjacent ranges are merged.
+/// The networks of a family as elements of a set of ranges. Overlapping or adjacent ranges are
+/// merged.
 fn of_family(nets: &[IpNet], family: Family) -> Vec<Element> {
     let nets: Vec<IpNet> = match family {
         Family::V4 => {
@@ -364,8 +375,9 @@ const REG_MARK: u32 = 17;
 /// The nftables type and length of a packet or connection mark.
 const TYPE_MARK: (u32, u32) = (19, 4);
 
-/// A backend as sticky connections remember it: a number that fits into a mark, is never 0, and stays the same while
-/// others come and go. Backends of one chain are in one subnet, so the end of an IPv6 address distinguishes them.
+/// A backend as sticky connections remember it: a number that fits into a mark, is never 0, and
+/// stays the same while others come and go. Backends of one chain are in one subnet, so the end of
+/// an IPv6 address distinguishes them.
 const fn number_of(address: IpAddr) -> u32 {
     match address {
         IpAddr::V4(address) => address.to_bits(),
@@ -403,7 +415,8 @@ impl Backends {
                 _ if backends.len() > 1 => rules.push(self.at_random(family, &backends)),
                 _ => {}
             }
-            // The kernel empties a replaced rule's maps while packets are still in it. This fallback rule serves them.
+            // The kernel empties a replaced rule's maps while packets are still in it. This
+            // fallback rule serves them.
             rules.push(self.to_one(*first));
         }
         rules.extend(refusals());
@@ -416,11 +429,13 @@ impl Backends {
         self.change_destination(rule, family, TYPE_INTEGER, keys)
     }
 
-    /// A client goes to its previous backend, if that is still a backend. Otherwise its address selects one, the same on
-    /// every node, and the choice is remembered. Once no more can be remembered, the address alone decides.
+    /// A client goes to its previous backend, if that is still a backend. Otherwise its address
+    /// selects one, the same on every node, and the choice is remembered. Once no more can be
+    /// remembered, the address alone decides.
     ///
-    /// The choice travels from rule to rule as the packet's mark. Within one rule it would have to be looked up by the
-    /// result of another look-up, and `nft` 1.0.6 aborts when it lists such a rule.
+    /// The choice travels from rule to rule as the packet's mark. Within one rule it would have to
+    /// be looked up by the result of another look-up, and `nft` 1.0.6 aborts when it lists such a
+    /// rule.
     fn sticky(&self, family: Family, backends: &[IpAddr], memory: &str) -> [Rule; 7] {
         const NONE: [u8; 4] = [0; 4];
         let of_family = || Rule::default().family(family);
@@ -519,7 +534,8 @@ fn count(backends: &[IpAddr]) -> u32 {
     u32::try_from(backends.len()).unwrap_or(u32::MAX)
 }
 
-/// A neighbour can send to this machine's 127.0.0.1. The kernel drops that only if it stays the destination.
+/// A neighbour can send to this machine's 127.0.0.1. The kernel drops that only if it stays the
+/// destination.
 pub(super) fn not_to_forged_loopback() -> Rule {
     let loopback = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));
     Rule::default().address_within(Side::Destination, loopback).ends(PacketVerdict::Accept)

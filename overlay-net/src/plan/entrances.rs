@@ -1,7 +1,8 @@
-//! The ways from a node into a task: for the proxies of ingress nodes, and for the clients of published ports.
+//! The ways from a node into a task: for the proxies of ingress nodes, and for the clients of
+//! published ports.
 //!
-//! A packet from a node proves only which node sent it. So the task's own node checks the address, the protocol and the
-//! port, and leaves none of that to the sender.
+//! A packet from a node proves only which node sent it. So the task's own node checks the address,
+//! the protocol and the port, and leaves none of that to the sender.
 
 use super::balance;
 use super::input::PlanInput;
@@ -89,9 +90,9 @@ pub(super) fn add_nodes(
     add_gateway_source(names, chains);
 }
 
-/// The host's own programs, and containers in the host's network, get no further into this node's tasks than those of
-/// any other node. Only the proxy gets to the ports of routes, here and elsewhere: the daemon itself fetches URLs that a
-/// Dockerfile has chosen.
+/// The host's own programs, and containers in the host's network, get no further into this node's
+/// tasks than those of any other node. Only the proxy gets to the ports of routes, here and
+/// elsewhere: the daemon itself fetches URLs that a Dockerfile has chosen.
 fn add_output(is_ingress: bool, names: &LinkNames, chains: &mut Chains) {
     let output = Family::BOTH.map(|family| {
         let new = Rule::default().new_connection();
@@ -118,8 +119,8 @@ fn add_output(is_ingress: bool, names: &LinkNames, chains: &mut Chains) {
     chains.add("from_host", accepted.chain([rest]).collect());
 }
 
-/// A task sees every proxy at the gateway of its first network. It can answer that address even if the network is
-/// internal or does not have its default route.
+/// A task sees every proxy at the gateway of its first network. It can answer that address even if
+/// the network is internal or does not have its default route.
 fn add_gateway_source(names: &LinkNames, chains: &mut Chains) {
     // Containers and the clients of published ports keep their addresses.
     let others = [
@@ -136,8 +137,8 @@ fn add_gateway_source(names: &LinkNames, chains: &mut Chains) {
     chains.add("to_routed", others.chain([from_proxy]).collect());
 }
 
-/// Adds this node's tasks. They count whether they are in rotation or not, so their ports are open before another node
-/// sends the first client, and until the last one has left.
+/// Adds this node's tasks. They count whether they are in rotation or not, so their ports are open
+/// before another node sends the first client, and until the last one has left.
 pub(super) fn add_tasks(input: &PlanInput<'_>, sets: &mut Sets) {
     let state = input.state;
     for task in state.endpoints.values().filter(|task| task.node_id == input.outlook.node_id) {

@@ -1,8 +1,9 @@
 //! The packet filter: pure, from the state to a whole table.
 //!
-//! Chains are few and static, but for one per network and those of published ports ([`super::balance`]); containers,
-//! nodes, virtual addresses and backends are elements of sets. Every rule that drops counts in a named counter first: the
-//! counter's name is the reason that users see.
+//! Chains are few and static, but for one per network and those of published ports
+//! ([`super::balance`]); containers, nodes, virtual addresses and backends are elements of sets.
+//! Every rule that drops counts in a named counter first: the counter's name is the reason that
+//! users see.
 
 use super::input::{AttachedInterface, PlanInput};
 use super::marks::{INCOMING, INCOMING_TO_OUTGOING, KIND_MASK, OUTGOING, PUBLISHED_MASK};
@@ -116,7 +117,8 @@ fn define_sets(sets: &mut Sets) {
     sets.define("tunnel_zones", tunnel_end.to(zone));
 }
 
-/// The set elements for a container's interface: its permission to send, and the path back to itself.
+/// The set elements for a container's interface: its permission to send, and the path back to
+/// itself.
 pub(crate) fn endpoint_elements(
     at: &AttachedInterface,
     state: &NetState,
@@ -144,16 +146,16 @@ pub(crate) fn endpoint_elements(
     elements
 }
 
-/// Before connection tracking: blocks spoofed source addresses, and distinguishes clients that enter through different
-/// nodes.
+/// Before connection tracking: blocks spoofed source addresses, and distinguishes clients that
+/// enter through different nodes.
 fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     const RAW: i32 = -300;
     let mut guard = vec![
         Rule::default().input_starts(&names.container_prefix, true).goes_to("from_container"),
         zone_of_entry_node(&names.tunnel),
     ];
-    // Programs trust their gateway, because proxies come from there. The entry node can't refuse a client with that
-    // address, as it may not know the network.
+    // Programs trust their gateway, because proxies come from there. The entry node can't refuse a
+    // client with that address, as it may not know the network.
     let as_gateway = Rule::default().input_is(&names.tunnel).address_in_set(
         Family::V4,
         Side::Source,
@@ -176,8 +178,9 @@ fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     chains.add("from_container", from_container());
 }
 
-/// Matches packets from a link of another member in this namespace, whose own table checks them. No rule names a
-/// sibling, so the table of a daemon that is down stays correct for siblings that start later.
+/// Matches packets from a link of another member in this namespace, whose own table checks them. No
+/// rule names a sibling, so the table of a daemon that is down stays correct for siblings that
+/// start later.
 fn from_sibling(input: &PlanInput<'_>, names: &LinkNames) -> Rule {
     Rule::default().input_group(input.group).input_starts(&names.prefix, false)
 }
@@ -188,10 +191,10 @@ fn to_udp_port(rule: Rule, port: u16) -> Rule {
         .with(Expr::equals(REG0, &port.to_be_bytes()))
 }
 
-/// Gives each entry node its own conntrack zone, for the original direction only. A client that reaches one task
-/// through two nodes from one port has the same addresses and ports here both times. The zones keep these two
-/// connections apart. NAT then sees that their replies would collide, and gives the second another port towards the
-/// task. Replies need no zone.
+/// Gives each entry node its own conntrack zone, for the original direction only. A client that
+/// reaches one task through two nodes from one port has the same addresses and ports here both
+/// times. The zones keep these two connections apart. NAT then sees that their replies would
+/// collide, and gives the second another port towards the task. Replies need no zone.
 fn zone_of_entry_node(tunnel: &str) -> Rule {
     by_sender(Rule::default().input_is(tunnel))
         .with(Expr::lookup("tunnel_zones", REG0, Some(REG0)))
@@ -215,7 +218,8 @@ fn from_container() -> Vec<Rule> {
             .with(Expr::lookup(&format!("own{}", family.suffix()), REG0, None))
             .ends(PacketVerdict::Accept)
     };
-    // `route_localnet` is on for containers' devices, so this rule must protect the host's loopback services.
+    // `route_localnet` is on for containers' devices, so this rule must protect the host's loopback
+    // services.
     let loopback = Rule::default().address_within(Side::Destination, net("127.0.0.0/8"));
     // The announcements of an IPv6 host when an interface comes up are not spoofing attempts.
     let silent = |source| {
@@ -264,13 +268,13 @@ fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     chains.base("source", at, source_rules(names, mesh, input.group));
 }
 
-/// The rules for source NAT. They only apply to connections that could not be answered otherwise, and to those that
-/// leave the cluster.
+/// The rules for source NAT. They only apply to connections that could not be answered otherwise,
+/// and to those that leave the cluster.
 fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec<Rule> {
     let mut rules = Vec::new();
     for family in Family::BOTH {
-        // A container that reaches itself through a virtual address or a published port would reject a packet that has
-        // its own address as the source.
+        // A container that reaches itself through a virtual address or a published port would
+        // reject a packet that has its own address as the source.
         let second = match family {
             Family::V4 => REG1,
             Family::V6 => REG4,
@@ -298,7 +302,8 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
                 .address_within(Side::Source, net("127.0.0.0/8"));
             rules.push(to_mesh(rule, Family::V4));
         }
-        // The backend's node would deliver a reply to one of its own addresses locally, before it looks at marks.
+        // The backend's node would deliver a reply to one of its own addresses locally, before it
+        // looks at marks.
         for family in Family::BOTH {
             let mark = match family {
                 Family::V4 => REG1,
@@ -327,7 +332,8 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
     rules
 }
 
-/// Selects the path for packets of connections to published ports. The first packet is marked when its backend is chosen.
+/// Selects the path for packets of connections to published ports. The first packet is marked when
+/// its backend is chosen.
 fn add_marks(member_index: MemberIndex, names: &LinkNames, chains: &mut Chains) {
     const BEFORE_DNAT: i32 = -150;
     const AFTER_SNAT: i32 = 200;
@@ -360,8 +366,9 @@ fn add_marks(member_index: MemberIndex, names: &LinkNames, chains: &mut Chains) 
         .add("to_mesh", probes.into_iter().chain([Rule::default().count(MESH_PACKETS)]).collect());
 }
 
-/// Later packets take the same route as the first. They are marked before NAT, which looks up a route when it changes
-/// one of the host's own packets. For a client at 127.0.0.1, only the marked route exists.
+/// Later packets take the same route as the first. They are marked before NAT, which looks up a
+/// route when it changes one of the host's own packets. For a client at 127.0.0.1, only the marked
+/// route exists.
 fn outgoing_marks(member_index: MemberIndex) -> Vec<Rule> {
     let onwards = Rule::default()
         .reply(false)
@@ -381,7 +388,8 @@ fn outgoing_marks(member_index: MemberIndex) -> Vec<Rule> {
 const SOURCE_PORT: u32 = 0;
 const DESTINATION_PORT: u32 = 2;
 
-/// Matches packets from our links. Users name their bridges, so those are recognised by their link group.
+/// Matches packets from our links. Users name their bridges, so those are recognised by their link
+/// group.
 fn from_our_links(names: &LinkNames) -> [Rule; 2] {
     [Rule::default().input_starts(&names.prefix, true), Rule::default().input_group(names.group)]
 }
@@ -408,7 +416,8 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         Rule::default().established().ends(PacketVerdict::Accept),
     ];
     rules.extend(entrances::from_other_nodes(names));
-    // A sibling may not know the networks of this node's containers, so direct traffic to them is filtered here too.
+    // A sibling may not know the networks of this node's containers, so direct traffic to them is
+    // filtered here too.
     let sibling = || from_sibling(input, names);
     rules.push(sibling().output_starts(&names.container_prefix, false).ends(PacketVerdict::Accept));
     rules.push(sibling().destination_was_changed().ends(PacketVerdict::Accept));
@@ -444,7 +453,8 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     chains.base("forward", at, rules);
 }
 
-/// A rule that drops packets for the UDP ports of this node's daemon, at any address of the machine.
+/// A rule that drops packets for the UDP ports of this node's daemon, at any address of the
+/// machine.
 fn own_ports(from: Rule) -> Rule {
     from.protocol(UDP)
         .with(Expr::transport_header(DESTINATION_PORT, 2, REG0))
@@ -480,8 +490,8 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         let from_containers = Rule::default().input_is(&names.mesh);
         let from_containers = from_containers.address_in_set(family, Side::Source, &subnets);
         rules.push(from_containers.count("mesh_address").ends(PacketVerdict::Drop));
-        // A node's mesh address is behind the mesh's device. A sender on any other link is an outsider, even a
-        // container of a node that is not in the mesh.
+        // A node's mesh address is behind the mesh's device. A sender on any other link is an
+        // outsider, even a container of a node that is not in the mesh.
         let around = Rule::default().input_is_not(&names.mesh).input_is_not("lo").address_in_set(
             family,
             Side::Destination,
@@ -526,8 +536,8 @@ fn add_network(network: &NetNetwork, names: &LinkNames, sets: &mut Sets, chains:
     chains.add(&chain, rules);
 }
 
-/// The rules for traffic that leaves a network. A container may reach published ports and the outside, through its
-/// node.
+/// The rules for traffic that leaves a network. A container may reach published ports and the
+/// outside, through its node.
 fn beyond_network(names: &LinkNames) -> Vec<Rule> {
     let mut rules = vec![
         Rule::default()
@@ -538,7 +548,8 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
     for family in Family::BOTH {
         let subnets = format!("subnets{}", family.suffix());
         let mesh = format!("mesh{}", family.suffix());
-        // A rewritten connection whose original destination is in none of the networks came through a published port.
+        // A rewritten connection whose original destination is in none of the networks came through
+        // a published port.
         let published = Rule::default()
             .destination_was_changed()
             .family(family)
@@ -567,7 +578,8 @@ fn add_daemons(input: &PlanInput<'_>, sets: &mut Sets) {
     for port in &own_ports {
         sets.put("daemon_ports", Range::one(port.to_be_bytes().to_vec()), None);
     }
-    // A worker can claim any address, such as a resolver's or a container's, so it must not choose the port as well.
+    // A worker can claim any address, such as a resolver's or a container's, so it must not choose
+    // the port as well.
     let of_peers = state.nodes.values().flat_map(|node| &node.machine_addrs);
     let claimed = of_peers.chain(state.daemons.values().flat_map(|daemon| &daemon.machine_addrs));
     let claimed: BTreeSet<IpAddr> = claimed.map(IpAddr::to_canonical).collect();

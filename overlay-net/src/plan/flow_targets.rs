@@ -25,14 +25,16 @@ pub struct FlowTargets {
 pub struct StaleFlows {
     /// Backends that no longer exist, so that their connections are dead.
     pub gone: BTreeSet<IpAddr>,
-    /// Backends that take no new connections. Their UDP flows move to another backend, and TCP connections may finish.
+    /// Backends that take no new connections. Their UDP flows move to another backend, and TCP
+    /// connections may finish.
     pub resting: BTreeSet<IpAddr>,
     /// Virtual addresses that were not there before.
     pub new_vips: BTreeSet<IpAddr>,
-    /// UDP ports of this host that were not published before. After a restart, these are all published ones.
+    /// UDP ports of this host that were not published before. After a restart, these are all
+    /// published ones.
     pub new_udp_ports: BTreeSet<u16>,
-    /// The new targets, if the previous ones are unknown. Flows to them are deleted if their backend is out of
-    /// rotation.
+    /// The new targets, if the previous ones are unknown. Flows to them are deleted if their
+    /// backend is out of rotation.
     pub first: Option<FlowTargets>,
 }
 
@@ -120,8 +122,9 @@ impl FlowTargets {
         }
     }
 
-    /// Whether a connection with this destination and mark was balanced here, to a backend that is now out of rotation.
-    /// The backend's address can't tell: a node that only forwards a port does not know the networks behind it.
+    /// Whether a connection with this destination and mark was balanced here, to a backend that is
+    /// now out of rotation. The backend's address can't tell: a node that only forwards a port does
+    /// not know the networks behind it.
     pub(crate) fn is_stray(&self, destination: IpAddr, mark: u32, backend: IpAddr) -> bool {
         // The mark may be that of any member, because this one may have taken over the port.
         let is_published = (0..MEMBERS_MAX)

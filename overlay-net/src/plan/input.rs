@@ -46,7 +46,8 @@ pub struct PlanInput<'a> {
     /// The node's local knowledge.
     pub outlook: Outlook<'a>,
     pub attached: &'a Attached,
-    /// Published ports that another process on the host already uses. They are left to that process.
+    /// Published ports that another process on the host already uses. They are left to that
+    /// process.
     pub taken_ports: &'a BTreeSet<HostPort>,
     /// UDP ports of daemons, which no container may reach at any node's address.
     pub daemon_ports: &'a BTreeSet<u16>,

@@ -135,15 +135,16 @@ pub struct MarkRule {
     pub mark: u32,
 }
 
-/// Packets that must leave through this member's mesh device, because peers accept them from no other.
+/// Packets that must leave through this member's mesh device, because peers accept them from no
+/// other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sender {
     /// Packets from these addresses of the member.
     Own(IpNet),
     /// Packets that the member relays for other nodes.
     Mesh { ipv6: bool },
-    /// Packets of the host's own programs to these tasks. The member runs the proxy, and a sibling's mesh address would
-    /// not be let in.
+    /// Packets of the host's own programs to these tasks. The member runs the proxy, and a
+    /// sibling's mesh address would not be let in.
     Proxy(IpNet),
 }
 
@@ -206,7 +207,8 @@ fn add_peers(
 ) {
     let mesh_device = names.mesh.clone();
     let tunnel = names.tunnel.clone();
-    // A saved state does not have the record of the proxy, and a leader of 0.1.0 does not mark ingress nodes.
+    // A saved state does not have the record of the proxy, and a leader of 0.1.0 does not mark
+    // ingress nodes.
     let is_ingress = input.own_node().is_some_and(|node| node.is_ingress);
     let has_proxy =
         input.state.proxy.own.is_some() || (is_ingress && !input.state.routed.is_empty());
@@ -237,7 +239,8 @@ fn add_peers(
         let mac = tunnel_mac(&node.mesh);
         let mark = input.member_index.mark(OUTGOING) | marks::number(&node.mesh);
         plan.fdb.insert(FdbEntry { mac, node: node.mesh.ipv4 });
-        // An IPv6 router must not be covered by a route to elsewhere, and a link-local address never is.
+        // An IPv6 router must not be covered by a route to elsewhere, and a link-local address
+        // never is.
         let router_ipv6 =
             Ipv6Addr::from_bits(TUNNEL_ROUTERS | u128::from(node.mesh.ipv4.to_bits()));
         let addresses = [IpAddr::V4(node.mesh.ipv4), IpAddr::V6(router_ipv6)];
@@ -257,7 +260,8 @@ fn add_peers(
     }
 }
 
-/// The host's routes to a container, and the permanent neighbours that replace ARP and neighbour discovery.
+/// The host's routes to a container, and the permanent neighbours that replace ARP and neighbour
+/// discovery.
 pub(crate) fn endpoint_links(interface: &AttachedInterface) -> (Vec<Route>, Vec<Neighbour>) {
     let endpoint = &interface.endpoint;
     let mac = container_mac(endpoint.ipv4);

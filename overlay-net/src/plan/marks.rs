@@ -1,25 +1,29 @@
-//! Marks, numbers and ports that the packet filter and the routes agree on. The marks are those of the member with
-//! index 0, and `MemberIndex::mark` derives the others.
+//! Marks, numbers and ports that the packet filter and the routes agree on. The marks are those of
+//! the member with index 0, and `MemberIndex::mark` derives the others.
 
 use shoal_model::network::MeshAddress;
 
 /// The part of a mark that holds its kind; the rest is a node's number.
 pub(super) const KIND_MASK: u32 = 0xffff_0000;
 
-/// Marks packets, and connections of clients that entered here, that go through the tunnel to the node whose number is
-/// in the lower half. The routing table with the mark's number leads to that node.
+/// Marks packets, and connections of clients that entered here, that go through the tunnel to the
+/// node whose number is in the lower half. The routing table with the mark's number leads to that
+/// node.
 pub(super) const OUTGOING: u32 = 0x5310_0000;
 
 /// Marks a connection to a published port whose backend is on this node.
 pub(super) const PUBLISHED: u32 = 0x5311_0000;
 
-/// Marks connections that arrived through the tunnel. Their replies go back through it to the node with the number.
+/// Marks connections that arrived through the tunnel. Their replies go back through it to the node
+/// with the number.
 pub(super) const INCOMING: u32 = 0x5312_0000;
 
-/// Mask that turns [`INCOMING`] into a reply's packet mark, by clearing the bit that [`OUTGOING`] lacks.
+/// Mask that turns [`INCOMING`] into a reply's packet mark, by clearing the bit that [`OUTGOING`]
+/// lacks.
 pub(super) const INCOMING_TO_OUTGOING: u32 = !(INCOMING ^ OUTGOING);
 
-/// The mask under which `OUTGOING` and `PUBLISHED` are equal, so that it matches connections to published ports.
+/// The mask under which `OUTGOING` and `PUBLISHED` are equal, so that it matches connections to
+/// published ports.
 pub(super) const PUBLISHED_MASK: u32 = 0xfffe_0000;
 
 /// Number of the tunnel's VXLAN network.
@@ -30,7 +34,8 @@ pub(super) const fn number(mesh: &MeshAddress) -> u32 {
     mesh.ipv4.to_bits() & !KIND_MASK
 }
 
-/// The zone of connection tracking for traffic through the tunnel from a node: its number. 0 is for all other traffic.
+/// The zone of connection tracking for traffic through the tunnel from a node: its number. 0 is for
+/// all other traffic.
 pub(super) const fn zone(mesh: &MeshAddress) -> u16 {
     let [.., high, low] = mesh.ipv4.octets();
     u16::from_be_bytes([high, low])

@@ -1,15 +1,17 @@
-//! Separates members of one cluster that share a network namespace. See docs/explanations/overlay.md.
+//! Separates members of one cluster that share a network namespace. See
+//! docs/explanations/overlay.md.
 
 use shoal_model::ClusterId;
 
 /// Maximum number of members in one network namespace.
 pub const MEMBERS_MAX: u8 = 32;
 
-/// The priority of the first member's rules, which come before everything but the table of local addresses.
+/// The priority of the first member's rules, which come before everything but the table of local
+/// addresses.
 pub(crate) const MARK_PRIORITY: u32 = 21_300;
 
-/// The UDP port that tunnels send to within the mesh. It is not VXLAN's usual port, so that we never interfere with
-/// other programs' tunnels.
+/// The UDP port that tunnels send to within the mesh. It is not VXLAN's usual port, so that we
+/// never interfere with other programs' tunnels.
 pub(crate) const TUNNEL_PORT: u16 = 21_328;
 
 /// Metric of the routes that reject traffic to addresses that no host has: after any other route.
@@ -18,12 +20,13 @@ const UNREACHABLE_METRIC: u32 = 4_278_198_272;
 /// The number of rule priorities that each member has for its marks.
 const MARK_PRIORITIES: u32 = 4;
 
-/// The group of a local network's link is its container's address. These bits make a multicast address in either byte
-/// order, which no container has.
+/// The group of a local network's link is its container's address. These bits make a multicast
+/// address in either byte order, which no container has.
 pub(crate) const GROUP_BITS: u32 = 0xe000_00e0;
 pub(crate) const GROUP_MASK: u32 = 0xf000_00f0;
 
-/// A member's number in its network namespace. It is local: other nodes can't see it. A member that is alone has 0.
+/// A member's number in its network namespace. It is local: other nodes can't see it. A member that
+/// is alone has 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct MemberIndex(pub u8);
 
@@ -32,7 +35,8 @@ impl MemberIndex {
         self.0 == 0
     }
 
-    /// This member's version of a kind of mark. The index lies above the two bits that distinguish the kinds.
+    /// This member's version of a kind of mark. The index lies above the two bits that distinguish
+    /// the kinds.
     pub(crate) const fn mark(self, kind: u32) -> u32 {
         kind + ((self.0 as u32) << 18)
     }
@@ -42,13 +46,14 @@ impl MemberIndex {
         MARK_PRIORITY + MARK_PRIORITIES * self.0 as u32
     }
 
-    /// The priority of this member's source rules. They come after the mark rules of all members, since any member may
-    /// serve a published port.
+    /// The priority of this member's source rules. They come after the mark rules of all members,
+    /// since any member may serve a published port.
     pub(crate) const fn source_priority(self) -> u32 {
         Self(MEMBERS_MAX).mark_priority() + self.0 as u32
     }
 
-    /// The table with this member's routes to other nodes. The first member uses the main table instead.
+    /// The table with this member's routes to other nodes. The first member uses the main table
+    /// instead.
     pub(crate) const fn table(self) -> u32 {
         0x530f_0000 + self.0 as u32
     }

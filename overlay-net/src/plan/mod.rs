@@ -1,8 +1,9 @@
-//! The desired kernel state of one node: a pure function of the network state, the containers attached here, and the
-//! node's local knowledge.
+//! The desired kernel state of one node: a pure function of the network state, the containers
+//! attached here, and the node's local knowledge.
 //!
-//! Planning uses no clock, no randomness and no kernel. The same input gives the same plan, in whatever order it
-//! arrived. The applier compares a plan with what is in force, and changes what differs.
+//! Planning uses no clock, no randomness and no kernel. The same input gives the same plan, in
+//! whatever order it arrived. The applier compares a plan with what is in force, and changes what
+//! differs.
 
 mod balance;
 mod entrances;
@@ -43,8 +44,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// MTU of the mesh's device in bytes, over a path of 1500: WireGuard takes 80 with an IPv6 header.
 pub const MESH_MTU: u32 = 1_420;
 
-/// Bytes of the mesh's MTU used by the tunnel for published ports: outer IPv4, UDP and VXLAN headers, and the inner
-/// Ethernet header.
+/// Bytes of the mesh's MTU used by the tunnel for published ports: outer IPv4, UDP and VXLAN
+/// headers, and the inner Ethernet header.
 pub const TUNNEL_OVERHEAD: u32 = 50;
 
 /// The desired kernel state.
@@ -52,7 +53,8 @@ pub const TUNNEL_OVERHEAD: u32 = 50;
 pub struct Plan {
     /// Names of our devices.
     pub names: LinkNames,
-    /// The node's addresses in the mesh. `None` until it has some, and then there is no mesh and no tunnel either.
+    /// The node's addresses in the mesh. `None` until it has some, and then there is no mesh and no
+    /// tunnel either.
     pub mesh: Option<MeshAddress>,
     /// MTU of the mesh's device in bytes.
     pub mesh_mtu: u32,
@@ -77,7 +79,8 @@ pub struct Plan {
     pub(crate) filter: nft::Model,
 }
 
-/// Whether IPv6 is in use. Tasks count too, because a published port leads to tasks whose networks may be unknown here.
+/// Whether IPv6 is in use. Tasks count too, because a published port leads to tasks whose networks
+/// may be unknown here.
 fn has_ipv6(state: &NetState) -> bool {
     let mut networks = state.networks.values();
     let mut ends = state.endpoints.values().flat_map(|one| &one.endpoints);
@@ -115,8 +118,9 @@ pub(crate) struct ServicePlan {
     pub(crate) filter: nft::Model,
 }
 
-/// Plans only the services of a state. For the two [parts that have changed](NetState::changed_parts), the difference
-/// of these plans is that of the whole ones.
+/// Plans only the services of a state. For the two
+/// [parts that have changed](NetState::changed_parts), the difference of these plans is that of the
+/// whole ones.
 pub(crate) fn plan_services(input: &PlanInput<'_>) -> ServicePlan {
     ServicePlan {
         ipv6: has_ipv6(input.state),

@@ -43,8 +43,8 @@ fn with_leases(
     mut peers: BTreeMap<NodeId, PeerPlan>,
 ) -> BTreeMap<NodeId, PeerPlan> {
     for lease in input.state.leases.values() {
-        // A lease in a network that is not sent to this node serves published ports only: its node is reached by its
-        // address in the mesh.
+        // A lease in a network that is not sent to this node serves published ports only: its node
+        // is reached by its address in the mesh.
         let network = input.state.networks.get(&lease.network_id);
         let (Some(peer), Some(network)) = (peers.get_mut(&lease.node_id), network) else {
             continue;

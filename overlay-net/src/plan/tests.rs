@@ -189,7 +189,8 @@ fn a_claimed_address_and_port_close_neither_a_resolver_nor_a_container() {
     }
 }
 
-/// A change of a service, of its routes or of a task. Several services publish the same port, at different addresses.
+/// A change of a service, of its routes or of a task. Several services publish the same port, at
+/// different addresses.
 fn change() -> impl Strategy<Value = NetChange> {
     let put_service = (1u8..9, 0u16..4, any::<bool>()).prop_map(|(number, port, is_sticky)| {
         let NetRecord::Service(mut it) = service(number, 1, is_sticky.then_some(9)) else {
@@ -256,7 +257,8 @@ fn a_new_task_is_planned_with_its_own_service_only_and_a_new_node_with_all() {
     assert_eq!(after.changed_parts(&before), None);
 }
 
-/// The kernel validates the whole table for each new rule, and for each new element that leads to a chain.
+/// The kernel validates the whole table for each new rule, and for each new element that leads to a
+/// chain.
 #[test]
 fn a_service_with_a_virtual_address_is_only_elements_that_lead_to_no_chain() {
     let NetRecord::Service(mut web) = service(1, 1, None) else { unreachable!() };
@@ -297,7 +299,8 @@ proptest! {
                 new.flow_targets.forgotten_since(Some(&old.flow_targets)),
                 whole.flow_targets.forgotten_since(Some(&followed.flow_targets))
             );
-            // A set whose definition changes can't be changed in place, and the caller then applies the whole plan.
+            // A set whose definition changes can't be changed in place, and the caller then applies
+            // the whole plan.
             let in_place = |from: &crate::nft::Model, to| {
                 from.changes_to(to, crate::nft::FAMILY_INET, "t").is_some()
             };

@@ -27,7 +27,8 @@ struct Held {
 pub(crate) struct Claims(BTreeMap<HostPort, Held>);
 
 impl Claims {
-    /// Holds exactly these ports, and returns those that another process holds. Must be called within a tokio runtime.
+    /// Holds exactly these ports, and returns those that another process holds. Must be called
+    /// within a tokio runtime.
     pub(crate) fn set(&mut self, wanted: &PortClaims) -> BTreeSet<HostPort> {
         let own = if wanted.values().any(|blocks| !blocks.is_empty()) {
             host_addresses().unwrap_or_else(|err| {
@@ -81,7 +82,8 @@ fn hold_everywhere(port: HostPort) -> io::Result<Held> {
         }
         Err(err) => return Err(err),
     };
-    // The proxy must bind while sharing is still allowed, because the other socket covers its address.
+    // The proxy must bind while sharing is still allowed, because the other socket covers its
+    // address.
     let own = SocketAddr::from((Ipv6Addr::LOCALHOST, port.port));
     let proxy = match proxy(port.protocol, own, (Ipv4Addr::LOCALHOST, port.port).into()) {
         Ok(proxy) => Some(proxy),
@@ -97,7 +99,8 @@ fn hold_everywhere(port: HostPort) -> io::Result<Held> {
 pub(crate) fn proxy(protocol: Protocol, at: SocketAddr, to: SocketAddr) -> io::Result<Proxy> {
     let socket = bind_shared(protocol.into(), at, true)?;
     match protocol {
-        // A listener is exclusive anyway. Its connections inherit the option, so their TIME_WAIT keeps nobody out.
+        // A listener is exclusive anyway. Its connections inherit the option, so their TIME_WAIT
+        // keeps nobody out.
         Protocol::Tcp => listen(&socket, Backlog::MAXCONN)?,
         Protocol::Udp => setsockopt(&socket, sockopt::ReuseAddr, &false)?,
     }
@@ -123,9 +126,9 @@ fn held(
     Ok(Held { _sockets: sockets, addresses, _proxy: proxy })
 }
 
-/// A bound socket that does not listen: a connection that slips past NAT gets a reset, not a backlog. It may share its
-/// port with another one of ours as long as `SO_REUSEADDR` is set, and does not mind a former holder's connections in
-/// TIME_WAIT.
+/// A bound socket that does not listen: a connection that slips past NAT gets a reset, not a
+/// backlog. It may share its port with another one of ours as long as `SO_REUSEADDR` is set, and
+/// does not mind a former holder's connections in TIME_WAIT.
 fn bound(protocol: Protocol, address: SocketAddr) -> io::Result<OwnedFd> {
     bind_shared(protocol.into(), address, !address.ip().is_unspecified())
 }

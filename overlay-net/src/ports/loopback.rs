@@ -1,6 +1,8 @@
-//! A proxy for published ports where NAT can't serve them: at `[::1]`, and from IPv6 to a container without it.
+//! A proxy for published ports where NAT can't serve them: at `[::1]`, and from IPv6 to a container
+//! without it.
 //!
-//! IPv6 has no `route_localnet`: a packet from `::1` never leaves the loopback device, so NAT can't do it.
+//! IPv6 has no `route_localnet`: a packet from `::1` never leaves the loopback device, so NAT can't
+//! do it.
 
 use futures_util::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
@@ -54,7 +56,8 @@ impl Proxy {
     /// Stops the proxy. The port is free afterwards.
     pub(crate) async fn close(mut self) {
         self.serving.shutdown().await;
-        // The loops of UDP clients share the socket. They were aborted just now, and end at their next turn.
+        // The loops of UDP clients share the socket. They were aborted just now, and end at their
+        // next turn.
         tokio::task::yield_now().await;
     }
 }

@@ -1,8 +1,9 @@
 //! Published ports as the host's own processes meet them.
 //!
-//! NAT takes packets before any socket sees them. So each port that the cluster publishes on this node is also bound,
-//! without listening: a process that wants it finds it in use, and a port that a process has already is not taken from
-//! it by NAT, but reported. `[::1]`, which NAT can't serve, gets a small proxy to 127.0.0.1.
+//! NAT takes packets before any socket sees them. So each port that the cluster publishes on this
+//! node is also bound, without listening: a process that wants it finds it in use, and a port that
+//! a process has already is not taken from it by NAT, but reported. `[::1]`, which NAT can't serve,
+//! gets a small proxy to 127.0.0.1.
 //!
 //! All of it lives in netd: a port must not be free while the daemon starts again.
 

@@ -1,7 +1,8 @@
 //! Decides which peers are suspected to be down. It reads no clock: callers pass the time in.
 //!
-//! A node with many peers *rests* while it sends nothing into the mesh: it then asks only a few peers per period. The
-//! first packet, or a missing answer, brings the full rate back. Nobody is suspected during a rest.
+//! A node with many peers *rests* while it sends nothing into the mesh: it then asks only a few
+//! peers per period. The first packet, or a missing answer, brings the full rate back. Nobody is
+//! suspected during a rest.
 
 use super::sizes::SizeSearch;
 use shoal_model::NodeId;
@@ -9,11 +10,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-/// Peers that are probed at the full rate; with more of them all times grow, so that the number of packets does not.
+/// Peers that are probed at the full rate; with more of them all times grow, so that the number of
+/// packets does not.
 const PEERS_AT_FULL_RATE: u32 = 200;
 
-/// Peers that are probed together, which saves wake-ups. During a rest, only so many are probed in each period, so a
-/// node with no more peers than this never rests.
+/// Peers that are probed together, which saves wake-ups. During a rest, only so many are probed in
+/// each period, so a node with no more peers than this never rests.
 const PEERS_PER_TURN: u32 = 4;
 /// A rest begins when there has been neither traffic nor a missing answer for this long.
 const REST_AFTER: Duration = Duration::from_secs(5);
@@ -27,7 +29,8 @@ pub struct DetectorOptions {
     pub period: Duration,
     /// A peer is suspected after this much silence.
     pub silence_max: Duration,
-    /// A peer that never answered is suspected after this time: its first handshake may need a second try.
+    /// A peer that never answered is suspected after this time: its first handshake may need a
+    /// second try.
     pub first_answer_max: Duration,
 }
 
@@ -53,10 +56,11 @@ impl DetectorOptions {
         }
     }
 
-    /// Silence that makes a peer count as lost when the node asks itself whether it is the one that is cut off.
+    /// Silence that makes a peer count as lost when the node asks itself whether it is the one that
+    /// is cut off.
     ///
-    /// Peers are probed at different moments of a period: of those that fell silent together, the last has been silent
-    /// for up to a period less than the first.
+    /// Peers are probed at different moments of a period: of those that fell silent together, the
+    /// last has been silent for up to a period less than the first.
     fn doubt_after(&self) -> Duration {
         self.silence_max.saturating_sub(self.period + self.period / 4)
     }
@@ -112,7 +116,8 @@ struct Peer {
     sizes: SizeSearch,
 }
 
-/// The failure detector for all peers. `now` is the time since any fixed moment, and never goes back.
+/// The failure detector for all peers. `now` is the time since any fixed moment, and never goes
+/// back.
 #[derive(Debug)]
 pub struct Detector {
     asked: DetectorOptions,
@@ -145,7 +150,8 @@ impl Detector {
         }
     }
 
-    /// Makes exactly `peers` the peers. Those that were known keep their history, unless their address changed.
+    /// Makes exactly `peers` the peers. Those that were known keep their history, unless their
+    /// address changed.
     pub fn set_peers(&mut self, now: Duration, peers: &BTreeMap<NodeId, Ipv4Addr>) {
         if self.peers.iter().map(|(id, peer)| (id, &peer.address)).eq(peers) {
             return;
@@ -172,8 +178,8 @@ impl Detector {
         }
     }
 
-    /// Takes over an earlier detector's findings about the present peers. They may be old, so the first answer ends such
-    /// a suspicion.
+    /// Takes over an earlier detector's findings about the present peers. They may be old, so the
+    /// first answer ends such a suspicion.
     pub fn resume(&mut self, suspects: &BTreeSet<NodeId>, narrow: &BTreeMap<NodeId, u32>) {
         for (id, peer) in &mut self.peers {
             if suspects.contains(id) {
@@ -186,12 +192,14 @@ impl Detector {
         }
     }
 
-    /// Whether there are enough peers for a rest, so that [`Self::observe_traffic`] is worth a call in each period.
+    /// Whether there are enough peers for a rest, so that [`Self::observe_traffic`] is worth a call
+    /// in each period.
     pub fn can_rest(&self) -> bool {
         self.peers.len() > PEERS_PER_TURN as usize
     }
 
-    /// Takes the number of packets, other than probes, that the node has ever sent into the mesh, if that is known.
+    /// Takes the number of packets, other than probes, that the node has ever sent into the mesh,
+    /// if that is known.
     pub fn observe_traffic(&mut self, now: Duration, packets: Option<u64>) {
         let is_still =
             std::mem::replace(&mut self.packets, packets) == packets && packets.is_some();
@@ -222,8 +230,9 @@ impl Detector {
         peers.div_ceil(PEERS_PER_TURN).min(most).max(1)
     }
 
-    /// Ends a rest. All peers then count as if they had answered until now, so that the unreachable ones fall silent at
-    /// the same time. A node that is itself cut off can then notice that before it suspects any single peer.
+    /// Ends a rest. All peers then count as if they had answered until now, so that the unreachable
+    /// ones fall silent at the same time. A node that is itself cut off can then notice that before
+    /// it suspects any single peer.
     fn stir(&mut self, now: Duration) {
         self.stirred_at = now;
         if !std::mem::take(&mut self.rests) {
@@ -289,7 +298,8 @@ impl Detector {
         due
     }
 
-    /// Records an answer. Unsolicited and repeated answers, and those from the wrong address, are ignored.
+    /// Records an answer. Unsolicited and repeated answers, and those from the wrong address, are
+    /// ignored.
     pub fn answer(&mut self, now: Duration, from: Ipv4Addr, sequence: u64) {
         let mut of_size = self.peers.values_mut().filter(|peer| peer.address == from);
         if of_size.any(|peer| peer.sizes.answered(now, sequence)) {
@@ -333,21 +343,24 @@ impl Detector {
         sizes.filter(|(_, size)| *size < super::SIZE_MAX).collect()
     }
 
-    /// Whether most peers are silent. This node then assumes that it is the one cut off, and adds no new suspects.
+    /// Whether most peers are silent. This node then assumes that it is the one cut off, and adds
+    /// no new suspects.
     pub fn doubts_itself(&self) -> bool {
         self.doubts_itself
     }
 
-    /// When [`Detector::tick`] is due next: for a probe, or because a peer will have been silent for too long; `None`:
-    /// there are no peers.
+    /// When [`Detector::tick`] is due next: for a probe, or because a peer will have been silent
+    /// for too long; `None`: there are no peers.
     pub fn next_at(&self, now: Duration) -> Option<Duration> {
         let probes = self.peers.values().map(|peer| peer.next_at);
         let trusted = self.peers.values().filter(|peer| !peer.suspect && !self.rests);
         let silences = trusted
             .map(|peer| peer.heard_at + peer.allowance(&self.options, self.options.silence_max))
-            // A peer can only be past its deadline without being suspected if this node assumes that it is cut off.
+            // A peer can only be past its deadline without being suspected if this node assumes
+            // that it is cut off.
             .filter(|deadline| *deadline > now);
-        // While resting, the detector wakes at least once in each period, to look for traffic that ends the rest.
+        // While resting, the detector wakes at least once in each period, to look for traffic that
+        // ends the rest.
         probes.chain(silences).chain(self.rests.then_some(now + self.asked.period)).min()
     }
 
@@ -357,7 +370,8 @@ impl Detector {
         peers.map(|(id, peer)| (*id, peer.shown())).collect()
     }
 
-    /// Time in which this process did not run does not count as silence: answers may be waiting in the socket unread.
+    /// Time in which this process did not run does not count as silence: answers may be waiting in
+    /// the socket unread.
     fn forgive_own_pause(&mut self, now: Duration) {
         let last = self.ticked_at.replace(now).unwrap_or(now);
         let pause = now.saturating_sub(last);
@@ -391,8 +405,8 @@ impl Detector {
     }
 }
 
-/// When each of `count` peers is probed first. The turns are spread over the period, so that many peers are not probed in
-/// one burst.
+/// When each of `count` peers is probed first. The turns are spread over the period, so that many
+/// peers are not probed in one burst.
 fn first_turns(now: Duration, period: Duration, count: usize) -> impl Iterator<Item = Duration> {
     let count = u32::try_from(count).unwrap_or(u32::MAX);
     (0..count).map(move |place| now + period * (place - place % PEERS_PER_TURN) / count)

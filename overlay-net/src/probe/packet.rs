@@ -1,12 +1,13 @@
-//! A probe on the wire: 32 bytes there, the same bytes with another kind back. Zeros may follow, to see whether packets of
-//! that size arrive.
+//! A probe on the wire: 32 bytes there, the same bytes with another kind back. Zeros may follow, to
+//! see whether packets of that size arrive.
 //!
 //! ```text
 //! 0  magic "SHPR"   4  version 1   5  kind (1 probe, 2 answer)   6  zero   8  sequence   16  nonce
 //! ```
 //!
-//! The nonce is fixed for as long as the prober runs, so an attacker who can't see the mesh can't forge a peer's
-//! answer. An answer is as long as its probe, so the responder can't be used for amplification.
+//! The nonce is fixed for as long as the prober runs, so an attacker who can't see the mesh can't
+//! forge a peer's answer. An answer is as long as its probe, so the responder can't be used for
+//! amplification.
 
 /// UDP port of the responder at a node's mesh address.
 pub const PROBE_PORT: u16 = 51_821;

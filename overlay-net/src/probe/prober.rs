@@ -32,7 +32,8 @@ pub struct ProberOptions {
     /// The mesh device, which is the only one that probes may leave by. It need not exist yet.
     pub device: String,
     pub detector: DetectorOptions,
-    /// The table and the name of the counter in it that shows traffic into the mesh. Without one, the prober never rests.
+    /// The table and the name of the counter in it that shows traffic into the mesh. Without one,
+    /// the prober never rests.
     pub traffic: Option<(String, &'static str)>,
 }
 
@@ -168,7 +169,8 @@ impl Rounds {
         }
     }
 
-    /// Runs one round. Answers are read first, so that a late round does not overlook signs of life in the socket.
+    /// Runs one round. Answers are read first, so that a late round does not overlook signs of life
+    /// in the socket.
     fn turn(&mut self) {
         self.hear();
         self.count_traffic();
@@ -201,7 +203,8 @@ impl Rounds {
     fn count_traffic(&mut self) {
         let Some((table, counter)) = &self.options.traffic else { return };
         let now = self.shared.now();
-        // A resting prober wakes once per period, and must count each time although its timer is not exact.
+        // A resting prober wakes once per period, and must count each time although its timer is
+        // not exact.
         let is_due = now >= self.counted_at + self.options.detector.period / 2;
         if is_due && self.shared.detector().can_rest() {
             self.counted_at = now;

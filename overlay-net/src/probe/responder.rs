@@ -29,7 +29,8 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Answers at the node's mesh address, which need not be there yet. Must be called within a tokio runtime.
+    /// Answers at the node's mesh address, which need not be there yet. Must be called within a
+    /// tokio runtime.
     ///
     /// # Errors
     /// When the port is in use.

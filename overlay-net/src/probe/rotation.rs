@@ -1,5 +1,5 @@
-//! Which tasks take new connections of a service, as one node sees it. The one rule for virtual addresses, ingress and
-//! names.
+//! Which tasks take new connections of a service, as one node sees it. The one rule for virtual
+//! addresses, ingress and names.
 
 use shoal_model::NodeId;
 use shoal_model::netstate::NetEndpoint;
@@ -12,18 +12,20 @@ pub struct Outlook<'a> {
     pub node_id: NodeId,
     /// The nodes that do not answer this node's probes.
     pub suspects: &'a BTreeSet<NodeId>,
-    /// Whether this node's fencing lease is valid. Without one, fenced tasks elsewhere may have been replaced.
+    /// Whether this node's fencing lease is valid. Without one, fenced tasks elsewhere may have
+    /// been replaced.
     pub leased: bool,
 }
 
 impl Outlook<'_> {
-    /// Those of a service's `members` that take new connections: the managers' list, minus tasks elsewhere that can't
-    /// be confirmed for want of a lease (only services whose tasks stop in a partition: others may go on), minus the
-    /// tasks of suspects, but at most half of those that are left, rounded down. If the managers' list is empty, the
-    /// members on nodes that the managers don't hear take its place: trying them is better than refusing everybody.
+    /// Those of a service's `members` that take new connections: the managers' list, minus tasks
+    /// elsewhere that can't be confirmed for want of a lease (only services whose tasks stop in a
+    /// partition: others may go on), minus the tasks of suspects, but at most half of those that
+    /// are left, rounded down. If the managers' list is empty, the members on nodes that the
+    /// managers don't hear take its place: trying them is better than refusing everybody.
     ///
-    /// The order of `members` decides which suspects stay when not all may go; callers pass them in the order of
-    /// their ids, so that every part of a node decides alike.
+    /// The order of `members` decides which suspects stay when not all may go; callers pass them in
+    /// the order of their ids, so that every part of a node decides alike.
     pub fn rotation<'m>(
         &self,
         on_partition: OnPartition,

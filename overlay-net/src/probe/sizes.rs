@@ -1,13 +1,16 @@
 //! Finds the largest packet that reaches a peer. It reads no clock: callers pass the time in.
 //!
-//! Routers on the path may silently drop packets that are too large for them. So probes of full size go out beside the
-//! small ones; when the small ones are answered and the large ones are not, smaller packets are tried.
+//! Routers on the path may silently drop packets that are too large for them. So probes of full
+//! size go out beside the small ones; when the small ones are answered and the large ones are not,
+//! smaller packets are tried.
 
 use std::time::Duration;
 
-/// Sizes of IP packets in the mesh that are tried, in bytes. The last one is IPv6's minimum for every path.
+/// Sizes of IP packets in the mesh that are tried, in bytes. The last one is IPv6's minimum for
+/// every path.
 const SIZES: [u32; 4] = [1_420, 1_380, 1_340, 1_280];
-/// The largest size that is tried. The mesh adds 80 bytes to each packet, and most paths take 1,500.
+/// The largest size that is tried. The mesh adds 80 bytes to each packet, and most paths take
+/// 1,500.
 pub const SIZE_MAX: u32 = SIZES[0];
 /// The number of consecutive unanswered probes after which the next smaller size is used.
 const TRIES: u32 = 3;
@@ -45,7 +48,8 @@ impl SizeSearch {
         SIZES[self.at]
     }
 
-    /// Returns the size for probe number `sequence`, if one is due. The peer must be known to answer small probes.
+    /// Returns the size for probe number `sequence`, if one is due. The peer must be known to
+    /// answer small probes.
     pub(super) fn due(&mut self, now: Duration, sequence: u64) -> Option<u32> {
         if now < self.next_at {
             return None;

@@ -15,7 +15,8 @@ struct Story {
     answers: BTreeSet<u8>,
     /// Answers under way: when they arrive, from whom, to which probe.
     flying: Vec<(u64, Ipv4Addr, u64)>,
-    /// The packets that the node has sent so far, and those that it adds in each step. `None`: they are not counted.
+    /// The packets that the node has sent so far, and those that it adds in each step. `None`: they
+    /// are not counted.
     traffic: Option<(u64, u64)>,
 }
 
@@ -192,7 +193,8 @@ fn a_pause_of_this_process_is_nobodys_silence() {
     let mut story = Story::of(3);
     story.run(1_000);
     for _ in 0..20 {
-        // The process stands still; the answers that came meanwhile are only read afterwards, if at all.
+        // The process stands still; the answers that came meanwhile are only read afterwards, if at
+        // all.
         story.flying.clear();
         story.now_ms += 3_000;
         story.step();

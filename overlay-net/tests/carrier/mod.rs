@@ -3,8 +3,8 @@
 use futures_util::TryStreamExt as _;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage, State};
 
-/// The links of this thread's namespace that send packets. A list, for the kernel brings the state of a single link up
-/// to date before it answers.
+/// The links of this thread's namespace that send packets. A list, for the kernel brings the state
+/// of a single link up to date before it answers.
 pub(crate) async fn links_that_carry() -> Vec<String> {
     let (connection, netlink, _) = rtnetlink::new_connection().unwrap();
     shoal_spawn::spawn(connection);

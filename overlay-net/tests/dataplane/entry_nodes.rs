@@ -1,5 +1,5 @@
-//! One client address and port, connecting through several hosts to a service with a single task: connections that the
-//! task itself could not distinguish.
+//! One client address and port, connecting through several hosts to a service with a single task:
+//! connections that the task itself could not distinguish.
 
 use crate::fixture::{
     Container, Host, Space, WAIT_MAX, Wire, endpoint, inside, port, service, state_of, task,
@@ -55,7 +55,8 @@ impl EntryNodes {
         Self { _wire: wire, _router: router, hosts, _backend: backend, client }
     }
 
-    /// The published port at these hosts, by both families, with the address that the client has there.
+    /// The published port at these hosts, by both families, with the address that the client has
+    /// there.
     fn at(&self, hosts: &[usize], port: u16) -> [(IpAddr, Vec<SocketAddr>); 2] {
         let hosts = || hosts.iter().map(|index| &self.hosts[*index]);
         let v4 = hosts().map(|host| SocketAddr::from((host.wire(), port)));
@@ -67,8 +68,8 @@ impl EntryNodes {
     }
 }
 
-/// Sends each client its observed address, then echoes its input. Input after [`END`] is never read: the server closes
-/// first.
+/// Sends each client its observed address, then echoes its input. Input after [`END`] is never
+/// read: the server closes first.
 fn echo(space: &Space, port: u16) {
     let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
     let (ready, bound) = mpsc::channel();
@@ -189,8 +190,8 @@ impl Talk for Datagrams {
     }
 }
 
-/// All of them talk in turn: each hears its own answers, and the task sees the client's address, and as many ports as
-/// there are connections.
+/// All of them talk in turn: each hears its own answers, and the task sees the client's address,
+/// and as many ports as there are connections.
 fn all_talk(mut all: Vec<Box<dyn Talk>>, own: SocketAddr) {
     let mut ports = Vec::new();
     for round in 0..3 {
@@ -245,7 +246,8 @@ fn one_port_of_a_client_enters_by_another_node_soon_after() {
         let work = move || {
             for entry in addresses {
                 let mut stream = Stream::open(6_000, entry);
-                // The server's end waits for any packets of this connection that are still in flight.
+                // The server's end waits for any packets of this connection that are still in
+                // flight.
                 assert_eq!(exchange(&mut stream, END).ip(), own);
                 let mut rest = String::new();
                 assert_eq!(stream.0.read_line(&mut rest).unwrap(), 0);

@@ -1,4 +1,5 @@
-//! Hosts as network namespaces, each with a thread and a runtime of its own, on one wire; containers in them.
+//! Hosts as network namespaces, each with a thread and a runtime of its own, on one wire;
+//! containers in them.
 
 use crate::carrier::links_that_carry;
 use ipnet::{IpNet, Ipv4Net};
@@ -126,7 +127,8 @@ impl Host {
         part.unwrap_or_else(|| self.apply(view))
     }
 
-    /// Does what a restarted daemon does: adopts the containers, and applies the view without knowing the kernel's state.
+    /// Does what a restarted daemon does: adopts the containers, and applies the view without
+    /// knowing the kernel's state.
     pub(crate) fn restart(&mut self, containers: &[&Container], view: &View) {
         let attached = containers.iter().map(|one| (one.id, one.attached.clone())).collect();
         self.plane = open_plane(&self.space, self.number());
@@ -205,8 +207,8 @@ impl Container {
         IpAddr::V6(self.endpoints[0].ipv6.unwrap())
     }
 
-    /// Serves TCP and UDP at `port` for as long as the namespace is there: each client receives this name and its own
-    /// address.
+    /// Serves TCP and UDP at `port` for as long as the namespace is there: each client receives
+    /// this name and its own address.
     pub(crate) fn serve(&self, port: u16, name: &str) {
         let (ready, bound) = mpsc::channel();
         let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
@@ -308,8 +310,8 @@ impl Wire {
         space.sh(&format!(
             "ip link set eth0 up && ip addr add 192.168.77.{last}/24 dev eth0 && ip addr add fd77::{last}/64 dev eth0 nodad"
         ));
-        // A bridge drops frames from a port until it learns of its carrier, which can take a second. Querying the link
-        // makes the kernel report it at once.
+        // A bridge drops frames from a port until it learns of its carrier, which can take a
+        // second. Querying the link makes the kernel report it at once.
         let port = own.sh(&format!("ip link show dev p{last}"));
         assert!(port.contains("state UP"), "{port}");
     }
@@ -326,8 +328,8 @@ fn pin(netns: &Path) -> String {
     thread.to_owned()
 }
 
-/// Two hosts, joined by a wire and by a device in place of WireGuard's: packets with any address pass it, as they do
-/// between two peers with the right keys.
+/// Two hosts, joined by a wire and by a device in place of WireGuard's: packets with any address
+/// pass it, as they do between two peers with the right keys.
 pub(crate) fn two_hosts() -> (Wire, [Host; 2]) {
     let wire = Wire::new();
     let hosts = [1, 2].map(|number| host(&wire, number));
@@ -368,8 +370,8 @@ fn open_plane(space: &Space, number: u8) -> DataPlane {
     })
 }
 
-/// Three hosts: as [`two_hosts`], but a router stands between their meshes, which passes on what the tunnel sends. The
-/// last space is the router's.
+/// Three hosts: as [`two_hosts`], but a router stands between their meshes, which passes on what
+/// the tunnel sends. The last space is the router's.
 pub(crate) fn three_hosts() -> (Wire, [Host; 3], Space) {
     let wire = Wire::new();
     let router = Space::new();

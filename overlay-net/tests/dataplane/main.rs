@@ -353,7 +353,8 @@ fn ports_are_published_where_and_for_whom_the_user_says() {
 #[test]
 fn sticky_clients_stay_with_their_backend() {
     let mut web = Web::new();
-    // `nft` must be able to list what there is: other tools of the host call it for their own tables.
+    // `nft` must be able to list what there is: other tools of the host call it for their own
+    // tables.
     let ruleset = |web: &Web| web.hosts[0].space.sh("nft list ruleset");
     assert!(ruleset(&web).contains("numgen random mod 2 map"));
     web.change_service(|service| service.sticky_s = Some(60));
@@ -544,7 +545,8 @@ fn no_connection_is_refused_while_the_backends_change() {
     let floods = ways.map(|(from, to)| {
         let done = Arc::clone(&done);
         inside(from.enter(), move || {
-            // The host drops each datagram after it has chosen a backend, so each one is a new connection.
+            // The host drops each datagram after it has chosen a backend, so each one is a new
+            // connection.
             let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
             socket.set_ttl(1).unwrap();
             while !done.load(Ordering::Relaxed) {

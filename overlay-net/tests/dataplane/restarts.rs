@@ -1,4 +1,5 @@
-//! Traffic across a restart of the daemon, which rewrites the packet filter and does not know the state before.
+//! Traffic across a restart of the daemon, which rewrites the packet filter and does not know the
+//! state before.
 
 use crate::fixture::{Space, WAIT_MAX, ask, inside, port, service, view};
 use crate::{Web, put_in_rotation, vip};
@@ -20,7 +21,8 @@ fn connected(to: SocketAddr) -> UdpSocket {
     socket
 }
 
-/// Sends the next datagram as soon as the last one is answered, until `done`. Returns the first failure.
+/// Sends the next datagram as soon as the last one is answered, until `done`. Returns the first
+/// failure.
 fn flood(from: &Space, to: SocketAddr, done: Arc<AtomicBool>) -> JoinHandle<Result<(), String>> {
     inside(from.enter(), move || {
         let socket = connected(to);
@@ -35,7 +37,8 @@ fn flood(from: &Space, to: SocketAddr, done: Arc<AtomicBool>) -> JoinHandle<Resu
 #[test]
 fn no_datagram_is_lost_while_daemons_restart() {
     let mut web = Web::new();
-    // As in `--publish 53:53/udp`: on the backend's node, the flow's destination has a published port's number.
+    // As in `--publish 53:53/udp`: on the backend's node, the flow's destination has a published
+    // port's number.
     let ports = vec![port(Protocol::Udp, 8080, 8080)];
     web.state.put(NetRecord::Service(service(1, 1, ports)));
     web.set_rotation(1, false);
@@ -60,7 +63,8 @@ fn sticky_clients_keep_their_backend_across_a_restart() {
     let mut web = Web::new();
     web.change_service(|service| service.sticky_s = Some(60));
     let client = web.client(1, 1);
-    // The client's address selects one of the two, so in one round only the memory keeps it with the other.
+    // The client's address selects one of the two, so in one round only the memory keeps it with
+    // the other.
     for (kept, other) in [(1, 2), (2, 1)] {
         let backends = || vip().map(|vip| ask(&client.space, vip, 8080).unwrap().0);
         web.set_rotation(other, false);

@@ -55,7 +55,8 @@ fn no_connection_is_lost_while_an_address_gets_and_loses_its_own_chain() {
     add_tasks(&mut web, SHARED_MAX + 1);
     let client = web.client(1, 1);
     let host = &web.hosts[0];
-    // This counts the packets that leave NAT with the virtual address, and ends all, so each is a new connection.
+    // This counts the packets that leave NAT with the virtual address, and ends all, so each is a
+    // new connection.
     host.space.sh(&format!(
         "nft 'table ip witness {{ chain after {{ type filter hook prerouting priority 0; \
          ip daddr {} counter drop; udp dport 9 counter drop; }}; }}'",

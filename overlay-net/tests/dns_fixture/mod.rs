@@ -194,7 +194,8 @@ impl Fixture {
         self.inside(container, "ss -Hlntu").lines().count()
     }
 
-    /// Asks for `count` names outside at once, and counts the failures that come back while the rest waits.
+    /// Asks for `count` names outside at once, and counts the failures that come back while the
+    /// rest waits.
     pub(crate) fn flood(&self, container: &str, count: u16) -> usize {
         const WAITING_MAX: u16 = 100;
         let netns = self.path(container);
@@ -251,7 +252,8 @@ fn table(vip: Ipv4Addr) -> DnsTable {
     DnsTable::of(&state(vip), &outlook(&BTreeSet::new()))
 }
 
-/// The network `backend` with the service `web` of [`Fixture::TASKS`] tasks: slot N has 10.0.0.(100 + N).
+/// The network `backend` with the service `web` of [`Fixture::TASKS`] tasks: slot N has
+/// 10.0.0.(100 + N).
 pub(crate) fn state(vip: Ipv4Addr) -> NetState {
     let mut state = NetState::default();
     let subnets = Subnets {

@@ -172,7 +172,8 @@ fn answer(seen: &Seen, question: &[u8], manner: Manner) -> Vec<u8> {
     seen.questions.fetch_add(1, Ordering::SeqCst);
     let asked = Packet::parse(question).unwrap();
     *seen.edns.lock() = asked.opt().map(|opt| {
-        // The library does not expose "DNSSEC OK". The flags precede the length of the options, which end the packet.
+        // The library does not expose "DNSSEC OK". The flags precede the length of the options,
+        // which end the packet.
         let options: usize = opt.opt_codes.iter().map(|option| 4 + option.data.len()).sum();
         (opt.udp_packet_size, question[question.len() - options - 4] & 0x80 != 0)
     });

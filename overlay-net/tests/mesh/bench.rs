@@ -1,5 +1,6 @@
-//! `mesh bench`: one and four TCP streams and UDP between two hosts, by raw link, by this device, and by Debian's
-//! wireguard-go, in one run. Needs iperf3, and wireguard-go with wireguard-tools for the comparison.
+//! `mesh bench`: one and four TCP streams and UDP between two hosts, by raw link, by this device,
+//! and by Debian's wireguard-go, in one run. Needs iperf3, and wireguard-go with wireguard-tools
+//! for the comparison.
 
 use super::hosts::{Fixture, eventually, in_namespace, ip};
 use std::net::{IpAddr, UdpSocket};

@@ -265,7 +265,8 @@ impl Host {
         run_on(self.runtime.as_ref().unwrap(), work)
     }
 
-    /// The daemon dies: everything that it had in memory is gone, netd is left alone. Another one starts.
+    /// The daemon dies: everything that it had in memory is gone, netd is left alone. Another one
+    /// starts.
     pub(crate) fn restart_daemon(&mut self) {
         self.restart_daemon_with(chosen()).unwrap();
     }

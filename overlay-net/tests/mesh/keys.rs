@@ -8,7 +8,8 @@ use std::time::Duration;
 
 pub(crate) const TESTS: &[Test] = &[("a_key_changes_without_losing_a_connection", rotation)];
 
-/// Both nodes change their keys, one after the other and then at the same time, as the managers carry it.
+/// Both nodes change their keys, one after the other and then at the same time, as the managers
+/// carry it.
 fn rotation() {
     let (mut fixture, flow) = between_two();
     for who in [&[0][..], &[1], &[0, 1]] {

@@ -43,7 +43,8 @@ fn addresses_stay() {
     let mut fixture = Fixture::new(2);
     fixture.introduce();
     fixture.reach(0, 1);
-    // So many that they are written and read in several parts, with the IPv6 address in the last one.
+    // So many that they are written and read in several parts, with the IPv6 address in the last
+    // one.
     let more = (0..4_000).map(|number| IpAddr::V4(Ipv4Addr::from_bits(0x0ac8_0000 + number)));
     let mut plan = fixture.plan(0);
     plan.peers.values_mut().next().unwrap().allowed.extend(more.map(IpNet::from));

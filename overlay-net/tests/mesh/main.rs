@@ -1,5 +1,5 @@
-//! The mesh between hosts that are network namespaces, on the real kernel. Needs root; the binary of these tests is its
-//! own `shoal netd`.
+//! The mesh between hosts that are network namespaces, on the real kernel. Needs root; the binary
+//! of these tests is its own `shoal netd`.
 //!
 //! `SHOAL_TEST_WIREGUARD=kernel` runs them on the kernel's device, where there is one.
 

@@ -121,11 +121,12 @@ fn replay(fixture: &Fixture) {
         loop {
             let bytes = nix::unistd::read(&from, &mut frame).unwrap();
             let frame = &mut frame[..bytes];
-            // Ethernet 14, IPv4 20, UDP 8: a data message to the second host that has more than 32 bytes, and so is
-            // not the one that only keeps the way open.
+            // Ethernet 14, IPv4 20, UDP 8: a data message to the second host that has more than 32
+            // bytes, and so is not the one that only keeps the way open.
             let data = bytes > 74 && frame[12..14] == [8, 0] && frame[23] == 17 && frame[42] == 4;
             if data && frame[36..38] == port.to_be_bytes() {
-                // Its checksum was left to hardware that is not there; without one it is taken as it is.
+                // Its checksum was left to hardware that is not there; without one it is taken as
+                // it is.
                 frame[40..42].fill(0);
                 nix::unistd::write(&to, frame).unwrap();
                 return;

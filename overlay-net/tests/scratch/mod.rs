@@ -3,7 +3,8 @@
 use nix::mount::{MntFlags, umount2};
 use std::path::Path;
 
-/// Removed when dropped, along with any mounts on its files, which would otherwise block the removal.
+/// Removed when dropped, along with any mounts on its files, which would otherwise block the
+/// removal.
 pub(crate) struct Scratch(tempfile::TempDir);
 
 impl Scratch {

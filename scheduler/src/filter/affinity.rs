@@ -53,8 +53,9 @@ impl<'a> AffinityFilter<'a> {
         Self { request, others, is_exempt }
     }
 
-    /// Each relation with how far a task on `node` is from meeting it: the tasks that it should be apart from, or 1 if
-    /// it is not near. A task of the service itself on `leaving` does not count.
+    /// Each relation with how far a task on `node` is from meeting it: the tasks that it should be
+    /// apart from, or 1 if it is not near. A task of the service itself on `leaving` does not
+    /// count.
     pub(crate) fn misses(
         &self,
         node: &Node,

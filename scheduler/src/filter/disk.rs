@@ -8,8 +8,8 @@ use shoal_model::NodeId;
 use shoal_model::node::DiskShortage;
 use shoal_model::task::RefusalKind;
 
-/// A node that is short of disk still takes a task whose data it has, or whose predecessor it ran. A refusal would
-/// free nothing there, and would turn an update or a restart into an outage.
+/// A node that is short of disk still takes a task whose data it has, or whose predecessor it ran.
+/// A refusal would free nothing there, and would turn an update or a restart into an outage.
 pub(super) struct DiskFilter {
     exempt: Vec<NodeId>,
 }

@@ -1,5 +1,5 @@
-//! Filters: each decides whether a node can take the task, and gives a reason and a remedy for the nodes that it
-//! rejects.
+//! Filters: each decides whether a node can take the task, and gives a reason and a remedy for the
+//! nodes that it rejects.
 
 mod affinity;
 mod constraints;
@@ -66,9 +66,9 @@ impl<'a> Filters<'a> {
         }
     }
 
-    /// The filters whose answer changes with what runs on the node. The others are answered by the eligibility bits,
-    /// the set of nodes that take tasks, and the home of the slot. Any task of a group may get this node, so a shortage of
-    /// disk has no exceptions here.
+    /// The filters whose answer changes with what runs on the node. The others are answered by the
+    /// eligibility bits, the set of nodes that take tasks, and the home of the slot. Any task of a
+    /// group may get this node, so a shortage of disk has no exceptions here.
     pub(crate) fn room(&self, candidate: Candidate<'_>) -> bool {
         candidate.node.disk_shortage().is_none()
             && self.network.admits(candidate)

@@ -31,7 +31,8 @@ impl Filter for ResourceFilter {
         if self.generic.iter().any(|(kind, wanted)| node.free_generic(kind) < *wanted) {
             return false;
         }
-        // Only requested resources are compared: a task without reservations runs on an overbooked node too.
+        // Only requested resources are compared: a task without reservations runs on an overbooked
+        // node too.
         if self.wanted == Resources::default() {
             return true;
         }

@@ -67,8 +67,9 @@ impl Filter for VolumeFilter<'_> {
     }
 }
 
-/// What the user can do about a volume on whose holder tasks can't have it. It names a command that is accepted in that
-/// state, and loses the least data. `holder` is `None` if it was removed. `is_ambiguous`: other volumes have that name.
+/// What the user can do about a volume on whose holder tasks can't have it. It names a command that
+/// is accepted in that state, and loses the least data. `holder` is `None` if it was removed.
+/// `is_ambiguous`: other volumes have that name.
 pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> String {
     let node = holder.map_or_else(|| volume.node_id.to_string(), Node::display_name);
     let name = if is_ambiguous { format!("{}@{node}", volume.name) } else { volume.name.clone() };

@@ -1,4 +1,5 @@
-//! The order of a type's fields or variants. Bytes alone don't show that two of the same shape have swapped places.
+//! The order of a type's fields or variants. Bytes alone don't show that two of the same shape have
+//! swapped places.
 
 use std::fmt;
 
@@ -30,7 +31,8 @@ impl Layout {
         }
     }
 
-    /// Whether `released` has only grown. A new variant comes last; a new field has a tag, and may stand anywhere.
+    /// Whether `released` has only grown. A new variant comes last; a new field has a tag, and may
+    /// stand anywhere.
     pub(crate) fn extends(&self, released: &Self) -> bool {
         let has_order = match self.kind {
             Kind::Enum => self.members.starts_with(&released.members),

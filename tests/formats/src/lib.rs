@@ -1,7 +1,7 @@
 //! The bytes that each release wrote, and the check that this version still reads and writes them.
 //!
-//! Each release has a folder beside `src`. `SHOAL_UPDATE_GOLDEN=1` adds the files that the workspace's version lacks,
-//! and never changes one. See docs/explanations/formats.md.
+//! Each release has a folder beside `src`. `SHOAL_UPDATE_GOLDEN=1` adds the files that the
+//! workspace's version lacks, and never changes one. See docs/explanations/formats.md.
 
 mod layout;
 mod maker;

@@ -64,7 +64,8 @@ fn tags(bytes: &[u8]) -> BTreeSet<Tag> {
 /// A type's name, and the number of a field or variant in it.
 type Site = (&'static str, usize);
 
-/// Makes values in which every option is set and every list has one item. Enums take their variants in turn.
+/// Makes values in which every option is set and every list has one item. Enums take their variants
+/// in turn.
 #[derive(Default)]
 pub(crate) struct Maker {
     /// Of all types that it has met.

@@ -1,4 +1,5 @@
-//! Runs every fuzz target on its seeds, so that the targets keep working between the runs of the fuzzer.
+//! Runs every fuzz target on its seeds, so that the targets keep working between the runs of the
+//! fuzzer.
 
 mod targets;
 

@@ -29,7 +29,8 @@ mod ci {
         with_hosts(3, 2, QUICK_SAMPLES, async |test| {
             test.cluster().join_all().await.unwrap();
             test.wait_ready(5).await;
-            // The browser keeps the machine busy, but the test has no time for the limits of `allow_slow_restarts`.
+            // The browser keeps the machine busy, but the test has no time for the limits of
+            // `allow_slow_restarts`.
             test.set_labels(json!({ "shoal.lease": "6s", "shoal.down-limit": "7s" })).await;
             play(test, "clients/dashboard cluster", &[]).await;
         });

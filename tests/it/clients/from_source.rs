@@ -1,4 +1,5 @@
-//! `cargo xtask install` and `cargo xtask demo`. Scripts stand in for the compilers, which take many minutes.
+//! `cargo xtask install` and `cargo xtask demo`. Scripts stand in for the compilers, which take
+//! many minutes.
 
 use crate::harness::shoal_program;
 use std::fs;
@@ -18,7 +19,8 @@ impl Computer {
         for dir in ["target/host/debug", "tools"] {
             fs::create_dir_all(computer.path(dir)).unwrap();
         }
-        // Another process writes the programs. One of this process's forks could hold them open, and so keep them from starting.
+        // Another process writes the programs. One of this process's forks could hold them open,
+        // and so keep them from starting.
         let script = r#"cp "$0" target/host/debug/xtask; printf %s "$1" >tools/cargo
             printf '#!/bin/sh\necho /\n' >tools/rustc; chmod +x tools/*; ln -s "$(command -v mkdir)" tools/"#;
         let mut shell = Command::new("sh");

@@ -98,7 +98,8 @@ fn client(test: &TestCluster, args: &[&str]) -> Running {
     Running::start(test.cluster().host("manager1").unwrap().client(args))
 }
 
-/// The traces that a playground in `dir` would leave: its folder, and processes and mounts that name it.
+/// The traces that a playground in `dir` would leave: its folder, and processes and mounts that
+/// name it.
 fn traces(dir: &Path) -> Vec<String> {
     let name = dir.to_str().unwrap();
     let mut found = Vec::new();

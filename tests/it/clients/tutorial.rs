@@ -1,14 +1,17 @@
-//! Runs the commands of the book's tutorial, and compares their output with what the tutorial shows.
+//! Runs the commands of the book's tutorial, and compares their output with what the tutorial
+//! shows.
 //!
-//! Every `sh` block runs, in the order of `docs/SUMMARY.md`, and must succeed. A word after `sh` changes that:
+//! Every `sh` block runs, in the order of `docs/SUMMARY.md`, and must succeed. A word after `sh`
+//! changes that:
 //!
 //! * `repeat`: the block runs until it passes, where the text tells the reader to wait a moment;
 //! * `fails`: it must fail;
 //! * `install`: it is left out, because the test brings its own `shoal` and packages;
-//! * `serves`: it runs until the reader presses Ctrl-C, so the test ends it once it has printed what is shown.
+//! * `serves`: it runs until the reader presses Ctrl-C, so the test ends it once it has printed
+//!   what is shown.
 //!
-//! Each line of a `text` block must be a line of the preceding block's output, in the same order. The number of blanks
-//! does not matter, and `…` stands for any text.
+//! Each line of a `text` block must be a line of the preceding block's output, in the same order.
+//! The number of blanks does not matter, and `…` stands for any text.
 
 use crate::harness::shoal_program;
 use nix::sys::signal::{Signal, kill};
@@ -23,7 +26,8 @@ const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
 const PLAYGROUND: &str = "/var/tmp/shoal-playground";
 /// Ends a block that hangs.
 const BLOCK_SECONDS_MAX: &str = "180";
-/// How long a `repeat` block may take to pass. After an outage, a condition can outlast its cause by a minute.
+/// How long a `repeat` block may take to pass. After an outage, a condition can outlast its cause
+/// by a minute.
 const REPEAT_MAX: Duration = Duration::from_secs(120);
 /// The time between two looks at something that is not ready yet.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -104,8 +108,9 @@ fn matches(line: &str, pattern: &str) -> bool {
     })
 }
 
-/// The reader's terminal: the working directory, exported variables and functions carry over from one block to the next.
-/// It begins in a folder that stands for the reader's clone, and has only the examples.
+/// The reader's terminal: the working directory, exported variables and functions carry over from
+/// one block to the next. It begins in a folder that stands for the reader's clone, and has only
+/// the examples.
 struct Shell {
     dir: tempfile::TempDir,
 }
@@ -129,7 +134,8 @@ impl Shell {
         (status.success(), self.output())
     }
 
-    /// Ends the commands once they have printed `shown`. Returns whether they were still running, and their output.
+    /// Ends the commands once they have printed `shown`. Returns whether they were still running,
+    /// and their output.
     fn run_until_shown(&self, commands: &str, shown: &str) -> (bool, String) {
         let mut bash = self.start(commands);
         while bash.try_wait().unwrap().is_none() {

@@ -1,4 +1,5 @@
-//! A manager whose Raft files are damaged gets a new log by itself. The script is `damaged_logs.sh`.
+//! A manager whose Raft files are damaged gets a new log by itself. The script is
+//! `damaged_logs.sh`.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

@@ -1,4 +1,5 @@
-//! Clusters whose hosts are far apart, on links with delay, jitter and loss. The script is `distance.sh`.
+//! Clusters whose hosts are far apart, on links with delay, jitter and loss. The script is
+//! `distance.sh`.
 
 use crate::harness::story::play;
 use crate::harness::with_hosts;

@@ -25,7 +25,8 @@ fn root_tasks_of_a_killed_host_run_elsewhere() {
     with_cluster(1, 3, async |test| {
         test.shoal("manager1", &format!("svc create --name web --replicas 8 {SLEEP}")).await;
         let before = test.running("manager1", "web").await;
-        // A frozen container keeps neither its host from dying nor the playground from being removed.
+        // A frozen container keeps neither its host from dying nor the playground from being
+        // removed.
         for (host, network) in [("worker1", "bridge"), ("worker2", "bridge"), ("worker3", "host")] {
             test.shoal(host, &format!("run -d --name frozen --network {network} {SLEEP}")).await;
             test.shoal(host, "pause frozen").await;
@@ -101,7 +102,8 @@ fn root_killed_daemon_finds_its_containers_again() {
     });
 }
 
-/// Containers of `host` that really run, whatever its daemon can still say: processes below its cgroup.
+/// Containers of `host` that really run, whatever its daemon can still say: processes below its
+/// cgroup.
 fn sleepers(test: &TestCluster, host: &str) -> usize {
     let parent = format!("{}/", test.cluster().host(host).unwrap().cgroup_parent);
     std::fs::read_dir("/proc")

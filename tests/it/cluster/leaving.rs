@@ -40,7 +40,8 @@ async fn network_objects(test: &TestCluster) -> String {
     test.cluster().host("worker1").unwrap().run(["sh", "-ec", script]).await.unwrap()
 }
 
-/// Damages the data root of a worker with a task, and expects `leave --force` to leave nothing of the cluster.
+/// Damages the data root of a worker with a task, and expects `leave --force` to leave nothing of
+/// the cluster.
 fn leaves_nothing_after(damage: fn(&Path)) {
     with_cluster(1, 1, async |test| {
         test.shoal("worker1", "leave").await;

@@ -5,7 +5,8 @@ use crate::harness::{TestCluster, eventually, with_cluster};
 const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 const ON_WORKER: &str = "--constraint node.hostname==worker1";
 
-/// Inserts a row through the database's name and one through its published port, each time on a new connection.
+/// Inserts a row through the database's name and one through its published port, each time on a new
+/// connection.
 const WRITER: &str = "export PGPASSWORD=secret PGCONNECT_TIMEOUT=20
     until psql -h db -qc 'create table orders (at timestamp)'; do sleep 0.1; done >/dev/null 2>&1
     insert() { psql \"$@\" -qc 'insert into orders values (now())' && echo written || echo failed; }
@@ -116,7 +117,8 @@ mod ci {
             let writer = only(test, "worker2", "writer").await;
             more_writes(test, &writer).await;
 
-            // The fenced task is the clock: once it has stopped, every lease in the cluster is over.
+            // The fenced task is the clock: once it has stopped, every lease in the cluster is
+            // over.
             test.cluster_mut().host_mut("manager1").unwrap().kill().await.unwrap();
             eventually("the fenced task gets its stop signal", async || {
                 let log = test.shoal("worker1", &format!("logs {clock}")).await;

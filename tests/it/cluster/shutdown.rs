@@ -1,11 +1,13 @@
-//! A machine that shuts down in order, and boots again. `systemd/shutdown.sh` covers systemd's part.
+//! A machine that shuts down in order, and boots again. `systemd/shutdown.sh` covers systemd's
+//! part.
 
 use crate::harness::flow::{self, Flow, PORT};
 use crate::harness::netcheck;
 use crate::harness::{TestCluster, eventually, with_cluster};
 use nix::sys::signal::Signal;
 
-/// Notes its starts and its stop signal in the file `$1`. After that signal it runs on until `/gate/$0` exists.
+/// Notes its starts and its stop signal in the file `$1`. After that signal it runs on until
+/// `/gate/$0` exists.
 const SLOW_TO_STOP: &str =
     "trap 'echo INT >>$1; until [ -e /gate/$0 ]; do sleep 0.05; done; exit' INT
     echo start >>$1; sleep 9999 & wait";
@@ -117,8 +119,8 @@ fn root_a_machine_shuts_down_and_brings_its_database_back_without_managers() {
     });
 }
 
-/// Reboots `hosts` one by one. Meanwhile a client connects to a published port: on `first_entry`, and then always on
-/// the host that has booted last.
+/// Reboots `hosts` one by one. Meanwhile a client connects to a published port: on `first_entry`,
+/// and then always on the host that has booted last.
 async fn reboot_under_load(
     test: &mut TestCluster,
     replicas: usize,

@@ -1,4 +1,5 @@
-//! A container's whole life under limits, as the kernel's own files show it, with control groups of either generation.
+//! A container's whole life under limits, as the kernel's own files show it, with control groups of
+//! either generation.
 
 use crate::harness::{TestCluster, eventually, with_hosts};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Log drivers, against rsyslog and journald. Debian has no collector for GELF or Fluentd, so sockets take their place.
+//! Log drivers, against rsyslog and journald. Debian has no collector for GELF or Fluentd, so
+//! sockets take their place.
 
 use crate::harness::host_script::play;
 use crate::harness::{SOON, eventually, inside, script, with_hosts};

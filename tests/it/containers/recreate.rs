@@ -1,4 +1,5 @@
-//! Tools renew a container by making it again from its inspection. A refusal half-way would lose the service.
+//! Tools renew a container by making it again from its inspection. A refusal half-way would lose
+//! the service.
 
 use crate::harness::socket::request;
 use crate::harness::{TestCluster, with_hosts};
@@ -57,7 +58,8 @@ fn root_portainer_recreates_containers() {
 /// Sends `METHOD PATH` with a body.
 type Api<'a> = &'a dyn Fn(&str, Value) -> Value;
 
-/// Lets `tool` renew a container on the default bridge, and one on two networks with a fixed address and an alias.
+/// Lets `tool` renew a container on the default bridge, and one on two networks with a fixed
+/// address and an alias.
 fn renews(version: &str, tool: fn(Api<'_>, &Value)) {
     with_hosts(1, 0, &[], async |test| {
         let test = &*test;

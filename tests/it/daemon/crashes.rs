@@ -43,7 +43,8 @@ fn bytes_below(dir: &Path) -> u64 {
     entries.flatten().map(size).sum()
 }
 
-/// Waits, without a pause that could miss the moment, until this many bytes have come or the client has ended.
+/// Waits, without a pause that could miss the moment, until this many bytes have come or the client
+/// has ended.
 async fn has_come(dir: &Path, bytes: u64, client: &mut tokio::process::Child) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while bytes_below(dir) < bytes && client.try_wait().unwrap().is_none() {
@@ -127,7 +128,8 @@ async fn with_status(test: &TestCluster, host: &str, statuses: &[&str]) -> BTree
     rows.filter(|(_, state)| statuses.contains(state)).map(|(id, _)| id.to_owned()).collect()
 }
 
-/// Every container runs or is recorded as not running, and the kernel has what the running ones need and no more.
+/// Every container runs or is recorded as not running, and the kernel has what the running ones
+/// need and no more.
 async fn is_consistent(test: &TestCluster, host: &str) {
     eventually("records and kernel agree", async || {
         let all = with_status(test, host, &["created", "running", "exited"]).await;
@@ -183,7 +185,8 @@ enum Victim {
     Netd,
 }
 
-/// Runs each step on several containers at once, and strikes when the first is through: the others are in the middle.
+/// Runs each step on several containers at once, and strikes when the first is through: the others
+/// are in the middle.
 fn kill_at_each_step(victims: &[Victim]) {
     const HOST: &str = "manager1";
     let [daemon, shims, netd] =
@@ -255,8 +258,8 @@ fn kill_shims(ids: &[String]) {
     }
 }
 
-/// Starts a client, waits until a file or directory of its daemon is there (or the client has ended), and kills the
-/// daemon at once.
+/// Starts a client, waits until a file or directory of its daemon is there (or the client has
+/// ended), and kills the daemon at once.
 async fn kill_when_there(test: &mut TestCluster, host: &str, args: &[&str], path: &Path) {
     let mut client = test.cluster().host(host).unwrap().client(args);
     let client = client.stdout(Stdio::null()).stderr(Stdio::null());
@@ -311,7 +314,8 @@ mod ci {
                 kill_in_a_burst(test, 12, reached).await;
                 test.cluster_mut().restart_daemon("manager1").await.unwrap();
                 is_consistent(test, "manager1").await;
-                // Containers that were only created can be started, and those found running are reachable.
+                // Containers that were only created can be started, and those found running are
+                // reachable.
                 for id in with_status(test, "manager1", &["created"]).await {
                     test.shoal("manager1", &format!("start {id}")).await;
                 }

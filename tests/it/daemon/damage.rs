@@ -9,7 +9,8 @@ use std::time::Duration;
 
 const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 
-/// Replaces a file as another version would. The new one has no checksum, so the daemon does not repair it.
+/// Replaces a file as another version would. The new one has no checksum, so the daemon does not
+/// repair it.
 pub(crate) fn rewrite(path: &Path, bytes: impl AsRef<[u8]>) {
     std::fs::remove_file(path).unwrap();
     std::fs::write(path, bytes).unwrap();

@@ -1,4 +1,5 @@
-//! Damaged files of a daemon: each is recovered or named with the way out, and the others do not notice.
+//! Damaged files of a daemon: each is recovered or named with the way out, and the others do not
+//! notice.
 
 use crate::daemon::damage::cut_for_good;
 use crate::harness::{TestCluster, eventually, with_cluster};
@@ -122,7 +123,8 @@ mod ci {
             let ping = format!("run --rm busybox ping -c 1 -W 5 {}", address.trim());
             test.shoal("worker1", &ping).await;
 
-            // Without its certificate the node can't return, says so, and joins as the node that it was.
+            // Without its certificate the node can't return, says so, and joins as the node that it
+            // was.
             let list = "node ls --format {{.ID}}|{{.Hostname}}";
             let ids = test.shoal("manager1", list).await;
             stop(test, "worker1").await;

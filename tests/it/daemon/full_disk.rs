@@ -10,7 +10,8 @@ use std::time::Duration;
 /// Longest wait for a manager that tries again with growing pauses.
 const TRIED_AGAIN_MAX: Duration = Duration::from_secs(60);
 
-/// Where a host's daemon keeps its data, as seen from this machine: the file system is mounted inside of the host.
+/// Where a host's daemon keeps its data, as seen from this machine: the file system is mounted
+/// inside of the host.
 pub(crate) fn inside(test: &TestCluster, host: &str, path: &str) -> PathBuf {
     let host = test.cluster().host(host).unwrap();
     let root = PathBuf::from(format!("/proc/{}/root", host.init_pid.unwrap()));
@@ -18,7 +19,8 @@ pub(crate) fn inside(test: &TestCluster, host: &str, path: &str) -> PathBuf {
     root.join(data.strip_prefix("/").unwrap()).join(path)
 }
 
-/// Restarts a host's daemon with an ext4 file system of the given size as its data root; the old content is copied.
+/// Restarts a host's daemon with an ext4 file system of the given size as its data root; the old
+/// content is copied.
 pub(crate) async fn on_small_disk(test: &mut TestCluster, name: &str, bytes: u64) {
     test.cluster_mut().host_mut(name).unwrap().stop_daemon().await.unwrap();
     let image = test.dir().join(format!("{name}.ext4"));

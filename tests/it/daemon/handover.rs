@@ -1,4 +1,5 @@
-//! Docker's client keeps its streams and gets its exit codes across graceful restarts of the daemon.
+//! Docker's client keeps its streams and gets its exit codes across graceful restarts of the
+//! daemon.
 
 use crate::harness::{SOON, TestCluster, docker_program, eventually, with_cluster, with_hosts};
 use nix::sys::signal::Signal;

@@ -1,4 +1,5 @@
-//! `/shoal/v1` on real daemons: its answers fit its OpenAPI document, a watch resumes, and changes name their author.
+//! `/shoal/v1` on real daemons: its answers fit its OpenAPI document, a watch resumes, and changes
+//! name their author.
 
 use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};
 use crate::harness::socket::{request, request_at};
@@ -50,9 +51,9 @@ fn root_every_json_answer_fits_the_openapi_document() {
             }
             unchecked.remove(route);
         }
-        // A restore answers with the same type as `survivor`. The stories of backups read their list, and restore them.
-        // The story of platforms combines images. Providers, logins and links need an issuer or a user at the access port,
-        // as the stories of `team` have.
+        // A restore answers with the same type as `survivor`. The stories of backups read their
+        // list, and restore them. The story of platforms combines images. Providers, logins and
+        // links need an issuer or a user at the access port, as the stories of `team` have.
         unchecked.retain(|route| !route.starts_with("post /login/"));
         let untried = [
             "delete /providers/{name}",
@@ -72,7 +73,8 @@ fn root_every_json_answer_fits_the_openapi_document() {
     });
 }
 
-/// A call of each route: a name for its path, a query and a body. `image` is the query that names an image in a registry.
+/// A call of each route: a name for its path, a query and a body. `image` is the query that names
+/// an image in a registry.
 fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &'a str)> {
     let spec =
         r#"{"Services":[{"Name":"new","TaskTemplate":{"ContainerSpec":{"Image":"busybox"}}}]}"#;
@@ -211,7 +213,8 @@ fn json_operations(document: &Value) -> BTreeSet<String> {
     all
 }
 
-/// Checks the keywords of JSON Schema that give a value its shape. Unlike JSON Schema, it refuses undescribed fields.
+/// Checks the keywords of JSON Schema that give a value its shape. Unlike JSON Schema, it refuses
+/// undescribed fields.
 fn validate(document: &Value, schema: &Value, value: &Value) -> Result<(), String> {
     if let Some(reference) = schema["$ref"].as_str() {
         return validate(document, document.pointer(&reference[1..]).ok_or(reference)?, value);

@@ -132,7 +132,8 @@ fn root_cluster_parameters_are_read_as_docker_reads_them() {
     });
 }
 
-/// Each request must succeed, and its answer must contain the text, or lack a text that follows `!`.
+/// Each request must succeed, and its answer must contain the text, or lack a text that follows
+/// `!`.
 fn check(test: &TestCluster, body: &str, cases: &[(&str, &str)]) {
     let mut wrong = Vec::new();
     for (line, expected) in cases {

@@ -1,4 +1,5 @@
-//! The DNS records of the routes' names, judged by Knot, Unbound and curl. The script is `dns_records.sh`.
+//! The DNS records of the routes' names, judged by Knot, Unbound and curl. The script is
+//! `dns_records.sh`.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

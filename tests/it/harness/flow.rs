@@ -1,4 +1,5 @@
-//! The program `flow` on hosts and in containers: servers to talk to, and clients that count what they see.
+//! The program `flow` on hosts and in containers: servers to talk to, and clients that count what
+//! they see.
 
 use crate::harness::{TestCluster, eventually};
 use serde_json::Value;
@@ -62,8 +63,8 @@ pub(crate) struct Flow {
 }
 
 impl Flow {
-    /// Starts a client on a host, in the network of a container if one is named; it lives on without any daemon.
-    /// Waits until it is connected.
+    /// Starts a client on a host, in the network of a container if one is named; it lives on
+    /// without any daemon. Waits until it is connected.
     pub(crate) async fn start(host: &Host, container: Option<&str>, words: &[&str]) -> Self {
         let netns = container.map(|id| host.dir.join("run/netns").join(id));
         let enter = netns.map(|path| ["nsenter".to_owned(), format!("--net={}", path.display())]);

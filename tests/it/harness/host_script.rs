@@ -1,4 +1,5 @@
-//! Shell scripts that start daemons of their own, on a host with an empty `/run`, `/var/lib` and `/etc/docker`.
+//! Shell scripts that start daemons of their own, on a host with an empty `/run`, `/var/lib` and
+//! `/etc/docker`.
 
 use crate::harness::{CHECKS, TestCluster, docker_program, shoal_program, with_hosts};
 

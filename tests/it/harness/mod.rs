@@ -36,8 +36,9 @@ pub(crate) use script;
 
 /// Longest time for anything in a test to come about.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
-/// The pause before a condition is looked at again is this part of the time that it has taken so far. Most looks start a
-/// client, so a long wait with short pauses would take the processors from the daemons that it waits for.
+/// The pause before a condition is looked at again is this part of the time that it has taken so
+/// far. Most looks start a client, so a long wait with short pauses would take the processors from
+/// the daemons that it waits for.
 const POLL_DIVISOR: u32 = 20;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -76,7 +77,8 @@ pub(crate) struct TestCluster {
     failed: bool,
 }
 
-/// Runs `body` with a cluster of the given number of managers and workers, all ready, with the image `busybox` on each.
+/// Runs `body` with a cluster of the given number of managers and workers, all ready, with the
+/// image `busybox` on each.
 pub(crate) fn with_cluster<F>(managers: u8, workers: u8, body: F)
 where
     F: AsyncFnOnce(&mut TestCluster),
@@ -88,7 +90,8 @@ where
     });
 }
 
-/// As [`with_cluster`], but a host that is killed loses what it has not synced. Only the host itself sees its data root.
+/// As [`with_cluster`], but a host that is killed loses what it has not synced. Only the host
+/// itself sees its data root.
 pub(crate) fn with_disks<F>(managers: u8, workers: u8, body: F)
 where
     F: AsyncFnOnce(&mut TestCluster),
@@ -101,11 +104,12 @@ where
     });
 }
 
-/// The daemon's flag for tests of spare copies of images. By default a node takes none on a disk that is three quarters
-/// full, and the hosts share this machine's disk.
+/// The daemon's flag for tests of spare copies of images. By default a node takes none on a disk
+/// that is three quarters full, and the hosts share this machine's disk.
 pub(crate) const SPARES_ON_ANY_DISK: &[&str] = &["--image-disk-marks", "100,100"];
 
-/// Runs `body` with hosts that have daemons with these arguments and the image `busybox`, but no cluster.
+/// Runs `body` with hosts that have daemons with these arguments and the image `busybox`, but no
+/// cluster.
 pub(crate) fn with_hosts<F>(managers: u8, workers: u8, daemon_args: &[&str], body: F)
 where
     F: AsyncFnOnce(&mut TestCluster),
@@ -220,7 +224,8 @@ impl TestCluster {
         (output.status.success(), text(&output.stdout), text(&output.stderr))
     }
 
-    /// Runs a shell script in [`Self::dir`], with `docker` talking to `manager1`. A failing command fails the test.
+    /// Runs a shell script in [`Self::dir`], with `docker` talking to `manager1`. A failing command
+    /// fails the test.
     pub(crate) async fn docker_script(&self, script: &str) -> String {
         let socket = self.cluster().host("manager1").unwrap().socket();
         let output = tokio::process::Command::new("sh")
@@ -259,7 +264,8 @@ impl TestCluster {
         let import = ["import", &archive, "busybox:latest"];
         let saved = format!("{archive}.saved");
         hosts[0].shoal(import).await.unwrap();
-        // Each import is another image, and a service is pinned to one. The oldest versions can't save.
+        // Each import is another image, and a service is pinned to one. The oldest versions can't
+        // save.
         let same =
             hosts.len() > 1 && hosts[0].shoal(["save", "-o", &saved, "busybox"]).await.is_ok();
         for host in &hosts[1..] {
@@ -277,13 +283,14 @@ impl TestCluster {
         .await;
     }
 
-    /// For tests that restart a daemon and expect its tasks to stay. Unoptimised daemons on busy cores may need more than
-    /// the default lease and down limit.
+    /// For tests that restart a daemon and expect its tasks to stay. Unoptimised daemons on busy
+    /// cores may need more than the default lease and down limit.
     pub(crate) async fn allow_slow_restarts(&self) {
         self.set_labels(json!({ "shoal.lease": "20s", "shoal.down-limit": "21s" })).await;
     }
 
-    /// For tests that wait for fencing: the stop signal comes after 4 s without contact, and the kill after 6 s.
+    /// For tests that wait for fencing: the stop signal comes after 4 s without contact, and the
+    /// kill after 6 s.
     pub(crate) async fn fence_quickly(&self) {
         self.set_labels(json!({ "shoal.fence-timeout": "6s" })).await;
     }
@@ -460,7 +467,8 @@ pub(crate) fn inside<T: Send + 'static>(
     thread.join().unwrap()
 }
 
-/// As a package manager does: the file is replaced under the running daemon, which is then restarted.
+/// As a package manager does: the file is replaced under the running daemon, which is then
+/// restarted.
 pub(crate) async fn replace_binary(test: &mut TestCluster, name: &str, binary: &Path) {
     let host = test.cluster_mut().host_mut(name).unwrap();
     let staged = host.dir.join("shoal.new");

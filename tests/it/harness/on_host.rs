@@ -24,7 +24,8 @@ pub(crate) fn play(script: &str) {
     with_hosts(1, 0, &[], async |test| on_host(test, script).await);
 }
 
-/// Runs `before`, kills the daemon, starts one with `flags`, and runs `after`. `DIR` in a flag is the scripts' directory.
+/// Runs `before`, kills the daemon, starts one with `flags`, and runs `after`. `DIR` in a flag is
+/// the scripts' directory.
 pub(crate) fn play_with_restart(before: &str, flags: &str, after: &str) {
     with_hosts(1, 0, &[], async |test| {
         on_host(test, before).await;

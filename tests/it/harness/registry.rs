@@ -39,7 +39,8 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Plugs the registry's host into the switch, if it is not there yet, and starts the registry on it.
+    /// Plugs the registry's host into the switch, if it is not there yet, and starts the registry
+    /// on it.
     pub(crate) async fn start(test: &mut TestCluster, users: Users) -> Self {
         if test.cluster().host(REGISTRY_HOST).is_err() {
             let cluster = test.cluster_mut();
@@ -99,8 +100,8 @@ impl Registry {
         blobs.join(&hex[..2]).join(hex).join("data")
     }
 
-    /// Pushes an image with these layers (tar archives) over a busybox; answers the digests of its blobs, the
-    /// manifest's first.
+    /// Pushes an image with these layers (tar archives) over a busybox; answers the digests of its
+    /// blobs, the manifest's first.
     pub(crate) fn push(&self, path: &str, tag: &str, layers: &[Vec<u8>]) -> Vec<String> {
         let base = busybox_root();
         let all: Vec<&[u8]> =

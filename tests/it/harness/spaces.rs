@@ -1,4 +1,5 @@
-//! Network namespaces of hosts and containers, entered by the tests themselves: a probe costs no process.
+//! Network namespaces of hosts and containers, entered by the tests themselves: a probe costs no
+//! process.
 
 use crate::harness::{TestCluster, eventually};
 use crate::networks::overlay::{Answer, parsed};
@@ -70,7 +71,8 @@ impl Space {
         });
     }
 
-    /// Takes connections at a port of all its addresses as long as it is kept. The kernel does it alone.
+    /// Takes connections at a port of all its addresses as long as it is kept. The kernel does it
+    /// alone.
     pub(crate) fn listen(&self, port: u16) -> TcpListener {
         self.run(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).unwrap())
     }

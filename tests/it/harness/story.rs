@@ -74,7 +74,8 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
             test.cluster_mut().restart_daemon(host).await.unwrap();
         }
         "upgrade" => replace_binary(test, host, &shoal_program()).await,
-        // The daemon inherits the personality of this thread, and is a node of 32 bits until its next start.
+        // The daemon inherits the personality of this thread, and is a node of 32 bits until its
+        // next start.
         "narrow" => {
             test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
             let usual = personality::set(Persona::from_bits_retain(PER_LINUX32)).unwrap();

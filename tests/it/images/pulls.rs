@@ -130,7 +130,8 @@ fn root_credentials_open_a_registry_for_pulls_and_for_the_nodes_of_a_service() {
                 assert!(found.stdout.is_empty(), "{}", String::from_utf8_lossy(&found.stdout));
             }
         }
-        // A change by a user who has none keeps them: another image of the registry is pulled with them.
+        // A change by a user who has none keeps them: another image of the registry is pulled with
+        // them.
         registry.push("team/secret", "2", &[]);
         let line = format!("svc update --image {REGISTRY}/team/secret:2 open");
         test.shoal("manager1", &line).await;

@@ -163,7 +163,8 @@ fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refu
             test.shoal("manager1", &format!("svc inspect -f {format} {service}")).await
         };
         assert_eq!(pinned("up").await.trim(), format!("{name}@{digest}"));
-        // Whether or not some node can supply the registry's image, the worker's must not get the name.
+        // Whether or not some node can supply the registry's image, the worker's must not get the
+        // name.
         drop(
             test.cluster()
                 .host("manager1")
@@ -238,7 +239,8 @@ fn root_registry_is_read_once_and_a_task_that_moves_does_without_it() {
     });
 }
 
-/// Starts a service on both workers from a slow registry, and returns the one that fetches and the other.
+/// Starts a service on both workers from a slow registry, and returns the one that fetches and the
+/// other.
 async fn fetch_slowly(test: &TestCluster, registry: &Registry) -> (&'static str, &'static str) {
     registry.push("slow", "1", &[noise_layer("noise", 8 * MIB).0]);
     let limit = "tc qdisc add dev eth0 root tbf rate 32mbit burst 128k latency 20ms";
@@ -400,7 +402,8 @@ mod ci {
     fn root_node_that_serves_wrong_data_is_dropped_and_the_registry_steps_in() {
         with_nodes(1, 2, SLOW, async |test| {
             let registry = Registry::start(test, Users::Open).await;
-            // The first liar announces the hashes of its wrong pieces. The second sends other pieces than it has announced.
+            // The first liar announces the hashes of its wrong pieces. The second sends other
+            // pieces than it has announced.
             for (name, liar, victim) in
                 [("early", "worker1", "worker2"), ("late", "worker2", "worker1")]
             {

@@ -37,7 +37,8 @@ async fn doctor(test: &TestCluster, host: &str, flags: &[&str]) -> Vec<Finding> 
     report.findings
 }
 
-/// The text that `doctor --report` writes inside a host. Only its owner may read the file, and it is never overwritten.
+/// The text that `doctor --report` writes inside a host. Only its owner may read the file, and it
+/// is never overwritten.
 pub(crate) async fn bug_report(test: &TestCluster, host: &str) -> String {
     let path = test.dir().join("report.txt");
     let host = test.cluster().host(host).unwrap();
@@ -61,8 +62,8 @@ async fn reports(test: &TestCluster, host: &str, parts: &[&str]) {
     }
 }
 
-/// Waits until the warnings and errors on `host` are exactly these. Each is the start of `STATUS CHECK: MESSAGE; FIX`,
-/// with `…` for any text.
+/// Waits until the warnings and errors on `host` are exactly these. Each is the start of
+/// `STATUS CHECK: MESSAGE; FIX`, with `…` for any text.
 async fn finds(test: &TestCluster, host: &str, flags: &[&str], expected: &[&str]) {
     eventually(&format!("doctor finds {expected:?}"), async || {
         let mut found = Vec::new();
@@ -83,8 +84,8 @@ async fn finds(test: &TestCluster, host: &str, flags: &[&str], expected: &[&str]
     .await;
 }
 
-/// Without a daemon to ask, `doctor` looks at the default data root and configuration. The machine's own may be on
-/// overlayfs, or belong to a real daemon.
+/// Without a daemon to ask, `doctor` looks at the default data root and configuration. The
+/// machine's own may be on overlayfs, or belong to a real daemon.
 async fn hide_the_machines_daemon(test: &TestCluster, host: &str) {
     let script = "for dir in /var/lib /etc/shoal /etc/docker; do \
         [ ! -d $dir ] || mount -t tmpfs -o size=20g empty $dir; done";
@@ -153,7 +154,8 @@ fn root_doctor_names_a_blocked_mesh_port_and_a_dead_node() {
             assert!(found.iter().any(|it| it.check == check && it.status == "ok"), "{found:#?}");
         }
 
-        // The rule is in prerouting, where it stands for a provider's firewall that the host can't see.
+        // The rule is in prerouting, where it stands for a provider's firewall that the host can't
+        // see.
         let rules = "add table inet outer; \
             add chain inet outer in { type filter hook prerouting priority -400; }; \
             add rule inet outer in udp dport 4789 drop";

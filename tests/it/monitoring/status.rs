@@ -1,4 +1,5 @@
-//! `shoal status`, its stream and its metrics. The rules of conditions have their tests beside the manager's loops.
+//! `shoal status`, its stream and its metrics. The rules of conditions have their tests beside the
+//! manager's loops.
 
 use crate::harness::story::{play, tell};
 use crate::harness::{with_cluster, with_hosts};

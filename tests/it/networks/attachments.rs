@@ -210,7 +210,8 @@ mod ci {
             }
             assert_eq!(interfaces(test, "worker1", id).await, two_links);
 
-            // One more; then the first leaves. The rest stays as it is, also over a start of the daemon.
+            // One more; then the first leaves. The rest stays as it is, also over a start of the
+            // daemon.
             test.shoal("worker1", "network connect one box").await;
             let own = ends(test, "worker1", id, "one").await;
             let places = vips(test, "in-one").await.at(8080);

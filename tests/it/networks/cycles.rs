@@ -11,7 +11,8 @@ use std::path::Path;
 /// A host's resources, by kind; each entry is one thing.
 type Inventory = BTreeMap<&'static str, Vec<String>>;
 
-/// Cycles before the first inventory, so that objects created once and kept, like the mesh's device, already exist.
+/// Cycles before the first inventory, so that objects created once and kept, like the mesh's
+/// device, already exist.
 const WARM_UP: usize = 2;
 
 fn cycles_leave_nothing_behind(count: usize) {
@@ -33,7 +34,8 @@ fn cycles_leave_nothing_behind(count: usize) {
     });
 }
 
-/// Makes a network, a service with a published port on every node and a container; uses them; removes them.
+/// Makes a network, a service with a published port on every node and a container; uses them;
+/// removes them.
 async fn cycle(test: &TestCluster) {
     let first = test.cluster().host("manager1").unwrap();
     test.shoal("manager1", "network create -d overlay --attachable cycle").await;
@@ -193,7 +195,8 @@ fn cgroups(parent: &str) -> Vec<String> {
     found
 }
 
-/// A process's open files: paths, and the kinds of all else. The files of events and usage are left out, because time opens them.
+/// A process's open files: paths, and the kinds of all else. The files of events and usage are left
+/// out, because time opens them.
 fn files(pid: i32) -> Vec<String> {
     let dir = format!("/proc/{pid}/fd");
     let numbers = names(Path::new(&dir)).into_iter();

@@ -35,8 +35,8 @@ async fn source(test: &TestCluster, node: &str, network: &str) -> String {
     container_on(test, node, "source").await
 }
 
-/// Servers on a network and behind a published port, a container on worker 2 that connects to their virtual address,
-/// and a client outside of the cluster that connects through a node.
+/// Servers on a network and behind a published port, a container on worker 2 that connects to their
+/// virtual address, and a client outside of the cluster that connects through a node.
 pub(crate) struct Stage {
     source: String,
     vip: Ipv4Addr,
@@ -274,7 +274,8 @@ mod ci {
             for _ in 0..3 {
                 flows.push(Flow::start(inside, source, &["tcp", &vip, &port]).await);
             }
-            // Chance may leave a task without one, and it would then end right after its stop signal.
+            // Chance may leave a task without one, and it would then end right after its stop
+            // signal.
             for (address, _) in echo_tasks(test).await.unwrap() {
                 flows
                     .push(Flow::start(inside, source, &["tcp", &address.to_string(), &port]).await);
@@ -390,8 +391,8 @@ mod long {
         netcheck::with_cluster(1, 2, async |test| {
             let stage = Stage::set(test, 3, "worker1", &[]).await;
             let mut running = stage.connect(test).await;
-            // Through two nodes at a time: now and then both have the same port of the client, and lead it to the same
-            // task.
+            // Through two nodes at a time: now and then both have the same port of the client, and
+            // lead it to the same task.
             let client = test.cluster().host("client").unwrap();
             let other = test.cluster().host("manager1").unwrap().address;
             flow::answers(client, None, other).await;

@@ -1,5 +1,5 @@
-//! Published ports beside the host's own processes: kept from them, never taken from them, and there at both loopback
-//! addresses.
+//! Published ports beside the host's own processes: kept from them, never taken from them, and
+//! there at both loopback addresses.
 
 use crate::harness::spaces::{Space, wire};
 use crate::harness::{TestCluster, eventually, with_cluster};

@@ -1,4 +1,5 @@
-//! Large packets: the network's own MTU, segments that are cut to the path, and errors that report a smaller one.
+//! Large packets: the network's own MTU, segments that are cut to the path, and errors that report
+//! a smaller one.
 
 use crate::harness::spaces::{Space, add_ipv6, ends, wire};
 use crate::harness::{eventually, with_cluster};
@@ -16,8 +17,8 @@ const TUNNEL_MTU: usize = 1_370;
 const HEADERS: usize = 40;
 const TIME: Duration = Duration::from_secs(5);
 
-/// Sends a small datagram to begin a flow, then unfragmentable ones until the kernel has learned the path's MTU, and
-/// returns that MTU.
+/// Sends a small datagram to begin a flow, then unfragmentable ones until the kernel has learned
+/// the path's MTU, and returns that MTU.
 fn path_mtu(space: &Space, to: SocketAddr, bytes: usize) -> Option<usize> {
     use libc::{
         IP_MTU, IP_MTU_DISCOVER, IP_PMTUDISC_DO, IPPROTO_IP, IPPROTO_IPV6, IPV6_MTU,
@@ -52,7 +53,8 @@ fn path_mtu(space: &Space, to: SocketAddr, bytes: usize) -> Option<usize> {
         };
         let mut known = 0_i32;
         let mut size = size_of::<i32>() as libc::socklen_t;
-        // SAFETY: both pointers are to values that outlive the call, and the size is that of the first.
+        // SAFETY: both pointers are to values that outlive the call, and the size is that of the
+        // first.
         let got = unsafe {
             libc::getsockopt(socket.as_raw_fd(), level, mtu, (&raw mut known).cast(), &raw mut size)
         };

@@ -1,4 +1,5 @@
-//! Networks across hosts as users meet them: names, virtual addresses, published ports, isolation, attached containers.
+//! Networks across hosts as users meet them: names, virtual addresses, published ports, isolation,
+//! attached containers.
 
 use crate::harness::netcheck::with_cluster;
 use crate::harness::{SOON, TestCluster, eventually, within};
@@ -86,8 +87,8 @@ pub(crate) fn parsed(text: &str) -> Result<Answer, String> {
     }
 }
 
-/// Asks from within a container. The name is looked up by itself: a program that is linked statically with glibc
-/// would load its resolver from the image, which has none.
+/// Asks from within a container. The name is looked up by itself: a program that is linked
+/// statically with glibc would load its resolver from the image, which has none.
 async fn ask_in(
     test: &TestCluster,
     node: &str,
@@ -330,8 +331,8 @@ fn root_networks_are_apart_and_internal_ones_have_no_way_out() {
             })
             .await;
         }
-        // A container in one resolves no name of the other, and gets through to no address of it, on its own host or
-        // another.
+        // A container in one resolves no name of the other, and gets through to no address of it,
+        // on its own host or another.
         let unknown = ask_in(test, "manager1", &front, "back:8080").await;
         assert!(unknown.is_err(), "{unknown:?}");
         for address in [back_address, both_in_back] {
@@ -451,7 +452,8 @@ fn root_names_and_new_connections_live_on_without_daemons() {
                 let host = test.cluster_mut().host_mut(node).unwrap();
                 host.kill_daemon().await.unwrap();
             }
-            // With the daemon dead the resolver, another process, answers as before, and so do kernel and mesh.
+            // With the daemon dead the resolver, another process, answers as before, and so do
+            // kernel and mesh.
             let names = ["nslookup", "-type=a", "web", "127.0.0.11"];
             let found = run_inside(test, "worker2", &source, &names).await;
             assert!(found.contains("10."), "{node}: {found}");

@@ -1,4 +1,5 @@
-//! How containers and clients reach services in both families: virtual addresses, published ports, several networks.
+//! How containers and clients reach services in both families: virtual addresses, published ports,
+//! several networks.
 
 use crate::harness::spaces::{Space, add_ipv6, default_routes, ends, vips, wire};
 use crate::harness::{eventually, with_cluster};
@@ -102,14 +103,15 @@ fn root_container_in_several_networks_speaks_in_each_with_its_own_address() {
                 exec(test, "manager1", &id, &["nslookup", &name]).await.unwrap();
             }
         }
-        // The way out is the first network that has one, in both families; nothing leaves by the inner one.
+        // The way out is the first network that has one, in both families; nothing leaves by the
+        // inner one.
         for family in ["-4", "-6"] {
             let routes = default_routes(test, "manager1", &id, family).await;
             assert!(routes.contains("dev eth1"), "{routes}");
             assert_eq!(routes.lines().count(), 1, "{routes}");
         }
-        // A published port is the one way into an inner network, and its answers return through the interface that
-        // received the request.
+        // A published port is the one way into an inner network, and its answers return through the
+        // interface that received the request.
         let client = Space::of_host(test, "client");
         for port in [84, 85, 86] {
             let addresses = wire(test, "client").all().into_iter();
@@ -154,7 +156,8 @@ fn root_ports_of_nodes_and_of_the_cluster_stand_side_by_side_with_their_limits()
             let answer = answered("an allowed client", &outside, at(node, 82)).await;
             assert_eq!(answer.client, "10.99.0.200");
         }
-        // The node's own port is nowhere else; disallowed clients are dropped; other addresses have nothing.
+        // The node's own port is nowhere else; disallowed clients are dropped; other addresses have
+        // nothing.
         assert_eq!(outside.reached(&[at(manager, 81), at(worker, 83)]), []);
         assert_eq!(from_manager.reached(&[at(worker, 82)]), []);
         let before = crate::harness::spaces::drops(test, "worker1").await;

@@ -18,11 +18,13 @@ const IMAGE: &str = "redis:debian";
 const MEMBERS: usize = 6;
 /// Slots of a Redis Cluster.
 const SLOTS: u32 = 16_384;
-/// Longest time until a lost task runs again and its name leads to it: the managers' down limit, and a second.
+/// Longest time until a lost task runs again and its name leads to it: the managers' down limit,
+/// and a second.
 const REPLACED_MAX: Duration = Duration::from_secs(5);
 /// Longest time until a replica of a lost master has taken over.
 const FAILED_OVER_MAX: Duration = Duration::from_secs(20);
-/// Writes that each load has acknowledged before the host is killed, and again after the cluster is whole.
+/// Writes that each load has acknowledged before the host is killed, and again after the cluster is
+/// whole.
 const WRITES: usize = 2_000;
 /// A client that receives nothing for this long starts over.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -186,8 +188,8 @@ async fn grown(loads: &BTreeMap<Ipv4Addr, Load>) {
     .await;
 }
 
-/// Writes keys with a tag one after the other; answers which were acknowledged, and the longest time without an
-/// acknowledgement.
+/// Writes keys with a tag one after the other; answers which were acknowledged, and the longest
+/// time without an acknowledgement.
 async fn write(
     place: ClientNetwork,
     tag: String,
@@ -312,7 +314,8 @@ async fn create(test: &TestCluster) -> (ClientNetwork, Vec<Ipv4Addr>) {
     (place, addresses)
 }
 
-/// A worker with a master that has a replica on another host, the master's address, and the slots of the service there.
+/// A worker with a master that has a replica on another host, the master's address, and the slots
+/// of the service there.
 async fn victim(
     test: &TestCluster,
     place: &ClientNetwork,
@@ -396,7 +399,8 @@ mod long {
                     "{tag} of {master}: {} writes, longest pause {longest:?}",
                     acknowledged.len()
                 );
-                // Writes that the killed master had not sent to its replica are lost by Redis' own rules.
+                // Writes that the killed master had not sent to its replica are lost by Redis' own
+                // rules.
                 if !lost.contains(&master) {
                     let lost: Vec<u64> = acknowledged
                         .difference(&keys(&place, master, tag).await)

@@ -1,4 +1,5 @@
-//! A site that has no setting but its route survives every kind of release. `release_table.sh` has the table.
+//! A site that has no setting but its route survives every kind of release. `release_table.sh` has
+//! the table.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

@@ -1,4 +1,5 @@
-//! Faults in the middle of an update: the service keeps what its settings promise, and the update ends as it should.
+//! Faults in the middle of an update: the service keeps what its settings promise, and the update
+//! ends as it should.
 
 use crate::daemon::full_disk::{fill, fill_rest, inside, on_small_disk};
 use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};

@@ -43,7 +43,8 @@ fn key_files(test: &TestCluster, host: &str) -> [bool; 3] {
     ["node.key", "raft.key", "keys.sealed"].map(|it| certs(test, host).join(it).exists())
 }
 
-/// Waits until the keys of `host` are sealed and differ from `before`, or are in the clear for `None`.
+/// Waits until the keys of `host` are sealed and differ from `before`, or are in the clear for
+/// `None`.
 async fn wait_sealed(test: &TestCluster, host: &str, before: Option<&[u8]>) -> Vec<u8> {
     eventually(&format!("the keys of `{host}` follow the cluster"), async || {
         let there = key_files(test, host);

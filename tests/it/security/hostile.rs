@@ -72,7 +72,8 @@ fn false_report() -> VolumeReport {
     }
 }
 
-/// Calls that are well-formed, and would do harm if they were obeyed. A new method does not compile without some.
+/// Calls that are well-formed, and would do harm if they were obeyed. A new method does not compile
+/// without some.
 #[expect(clippy::too_many_lines, reason = "one flat match with an arm for each method")]
 fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
     let vote = (u64::MAX, u64::MAX, true);
@@ -188,7 +189,8 @@ fn session() -> Vec<u8> {
     )
 }
 
-/// Bytes that are extreme for any method: no value, the greatest numbers, and lists of a million empty things.
+/// Bytes that are extreme for any method: no value, the greatest numbers, and lists of a million
+/// empty things.
 static EXTREMES: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     let list = codec::encode(&vec![0u8; 1 << 20]).unwrap();
     let lists = (0..4).map(|variant| framed(&[&[list[0], variant], &list[1..]].concat()));
@@ -196,7 +198,8 @@ static EXTREMES: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     [framed(&[]), framed(&greatest), vec![0xff; 4]].into_iter().chain(lists).collect()
 });
 
-/// The beginnings of frames: one of the greatest length of all, and one of a length that a worker may send.
+/// The beginnings of frames: one of the greatest length of all, and one of a length that a worker
+/// may send.
 static UNFINISHED: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     [32u32 << 20, 4 << 20].map(|length| [&length.to_le_bytes()[..], &vec![0; 2 << 20]].concat())
 });
@@ -243,7 +246,8 @@ async fn flood(from: &Endpoint, to: SocketAddr, method: Method) {
     }
 }
 
-/// Attacks both ports of `targets` from `host`, and floods the first. Only methods within `rights` may answer, and no silent call may last.
+/// Attacks both ports of `targets` from `host`, and floods the first. Only methods within `rights`
+/// may answer, and no silent call may last.
 fn attack(test: &TestCluster, host: &str, own: &Identity, rights: Access, targets: &[&str]) {
     let ports: Vec<_> = targets
         .iter()

@@ -55,7 +55,8 @@ impl Connector for Alone {
     }
 }
 
-/// The authority's key of a cluster, read by a manager in this process from a copy of what a stopped one has on disk.
+/// The authority's key of a cluster, read by a manager in this process from a copy of what a
+/// stopped one has on disk.
 pub(crate) async fn authority(test: &TestCluster, host: &str) -> Authority {
     let from = data_root(test, host);
     let copy = test.dir().join(format!("copy-of-{host}"));
@@ -169,8 +170,8 @@ fn root_node_of_another_cluster_gets_nothing() {
                 assert!(refused, "{method:?} at port {port}: {answer:?}");
             }
         }
-        // Its own root does not sign for this manager, so it does not even ask to be re-admitted; and with the right
-        // root its key belongs to no node.
+        // Its own root does not sign for this manager, so it does not even ask to be re-admitted;
+        // and with the right root its key belongs to no node.
         let addr = SocketAddr::new(manager.into(), 2377);
         let home = stored(test, "manager1");
         let (other_root, joined) = inside_async(test, "worker2", async move || {

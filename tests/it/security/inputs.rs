@@ -19,7 +19,8 @@ fn root_a_spec_that_expands_too_far_is_refused() {
 #[test]
 fn root_labels_make_no_task() {
     let before = script!("inputs.sh", "forged_labels");
-    // The agent has dealt with its orphans once it has started a task that was created after the restart.
+    // The agent has dealt with its orphans once it has started a task that was created after the
+    // restart.
     let after = r#"
         shoal svc create -q --no-resolve-image --mode replicated-job --name probe busybox true; shoal svc rm probe
         is "$(xargs <all)" shoal ps -q

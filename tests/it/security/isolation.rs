@@ -1,4 +1,5 @@
-//! In either family, a container can't reach other networks, the mesh or the daemons, and can't spoof its source.
+//! In either family, a container can't reach other networks, the mesh or the daemons, and can't
+//! spoof its source.
 
 use crate::harness::spaces::{Both, Space, add_ipv6, drops, ends, mesh, vips, wire};
 use crate::harness::{TestCluster, eventually, with_cluster};
@@ -33,8 +34,8 @@ async fn place(test: &TestCluster, node: &str, name: &str) -> KnownContainer {
     }
 }
 
-/// The networks `a`, `b` and (without a way out) `c` with a service of the same name in each, on every node; `b` is
-/// published at 8090.
+/// The networks `a`, `b` and (without a way out) `c` with a service of the same name in each, on
+/// every node; `b` is published at 8090.
 async fn set_up(test: &mut TestCluster) {
     let cluster = test.cluster_mut();
     cluster.add_host("client", CLIENT_NUMBER).await.unwrap();

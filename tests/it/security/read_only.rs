@@ -1,6 +1,7 @@
-//! Callers that may not write. The read-only socket shows what discovery needs, and nothing that may hold a password.
-//! The read-only dashboard also shows environments and logs, but nothing about the data of a secret.
-//! The file of `shoal doctor --report` shows less than either, not even labels.
+//! Callers that may not write. The read-only socket shows what discovery needs, and nothing that
+//! may hold a password. The read-only dashboard also shows environments and logs, but nothing about
+//! the data of a secret. The file of `shoal doctor --report` shows less than either, not even
+//! labels.
 
 use crate::harness::socket::{request_at, request_with};
 use crate::harness::{TestCluster, eventually, script, with_cluster, with_hosts};
@@ -21,7 +22,8 @@ const DAEMON_FLAGS: [&str; 4] =
 
 const MORE_OBJECTS: &str = script!("read_only.sh", "make_more_objects");
 
-/// Checks that a bug report names the objects, and has none of the passwords, tokens and keys, also not in Base64.
+/// Checks that a bug report names the objects, and has none of the passwords, tokens and keys, also
+/// not in Base64.
 async fn check_bug_report(test: &TestCluster) {
     test.shoal_script(MORE_OBJECTS).await;
     let mut secrets = vec![PASSWORD.to_owned(), "sesame".to_owned()];
@@ -36,7 +38,8 @@ async fn check_bug_report(test: &TestCluster) {
         assert!(report.contains(word), "{word}: {report}");
     }
     for secret in secrets {
-        // Base64 turns three bytes into four letters, so a text has three forms, depending on where it begins.
+        // Base64 turns three bytes into four letters, so a text has three forms, depending on where
+        // it begins.
         let encoded = (0..3).map(|skipped| {
             let rest = &secret.as_bytes()[skipped..];
             BASE64_STANDARD.encode(&rest[..rest.len() / 3 * 3])
@@ -84,7 +87,8 @@ fn root_a_read_only_dashboard_learns_nothing_about_a_secrets_data_on_any_route()
             }
         }
 
-        // A writer can tell a right guess from a wrong one, and sees the length. The dashboard gets the same answer to both.
+        // A writer can tell a right guess from a wrong one, and sees the length. The dashboard gets
+        // the same answer to both.
         let plan = |guess: &str| {
             let container = r#"{"Image":"busybox","Secrets":[{"SecretName":"web","File":{"Name":"web"}}],"Configs":[{"ConfigName":"web","File":{"Name":"web"}}]}"#;
             format!(
@@ -108,7 +112,8 @@ fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
     rows.filter(|(route, _)| route.contains(" /"))
 }
 
-/// A request for a row of the table, with `name` in each placeholder, and a query that ends a stream.
+/// A request for a row of the table, with `name` in each placeholder, and a query that ends a
+/// stream.
 fn request_line(route: &str, name: &str) -> String {
     let (method, path) = route.split_once(' ').unwrap();
     let segments =
@@ -140,7 +145,8 @@ fn root_any_user_of_a_container_can_read_through_the_mounted_socket_also_after_a
         test.cluster_mut().restart_daemon("manager1").await.unwrap();
         let pid = test.shoal("manager1", "inspect -f {{.State.Pid}} probe").await;
         let pid = pid.trim();
-        // The descriptor leads to the file that the container has, past the directory that guards it on the host.
+        // The descriptor leads to the file that the container has, past the directory that guards
+        // it on the host.
         let script = format!(
             "pid={pid} folder={}{steps}",
             socket.parent().unwrap().display(),
@@ -183,7 +189,8 @@ mod ci {
                     }
                 }
             }
-            // The main socket shows the password on these routes, so its absence above was no accident.
+            // The main socket shows the password on these routes, so its absence above was no
+            // accident.
             let expected = "/configs /configs/{id} /containers/json /containers/{id}/json /events /services \
                 /services/{id} /shoal/v1/certificates /shoal/v1/routes /shoal/v1/status /shoal/v1/status/watch \
                 /shoal/v1/volumes /shoal/v1/volumes/{name} /shoal/v1/watch /tasks /tasks/{id} /volumes /volumes/{name}";

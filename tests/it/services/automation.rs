@@ -1,4 +1,5 @@
-//! Autoscaling under real load, and following a tag in a real registry. The script is `automation.sh`.
+//! Autoscaling under real load, and following a tag in a real registry. The script is
+//! `automation.sh`.
 
 use crate::harness::story::tell;
 use crate::harness::with_hosts;

@@ -220,7 +220,8 @@ fn root_probes_stay_inside_the_container() {
 fn root_ready_task_stays_ready_through_a_restart_of_its_daemon() {
     with_cluster(1, 1, async |test| {
         test.allow_slow_restarts().await;
-        // After `/slow` appears the checks never end, so only the daemon's memory can say that the tasks are ready.
+        // After `/slow` appears the checks never end, so only the daemon's memory can say that the
+        // tasks are ready.
         let script = r#"
             create() { shoal svc create -d --stop-signal KILL --constraint node.role==worker "$@" busybox sleep 600; }
             check='test ! -e /slow || { touch /asked; sleep 600; }'

@@ -1,5 +1,5 @@
-//! `svc exec`, `svc cp` and `svc port-forward`: on any node, only for managers, only into tasks, and without trust in
-//! the node.
+//! `svc exec`, `svc cp` and `svc port-forward`: on any node, only for managers, only into tasks,
+//! and without trust in the node.
 
 use crate::harness::{SOON, TestCluster, eventually, inside, script, with_cluster};
 use crate::networks::overlay::{container_on, create};

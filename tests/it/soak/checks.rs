@@ -36,7 +36,8 @@ pub(super) async fn patiently<T>(
     .await
 }
 
-/// Waits until every service runs as declared, and every host has what the store says and nothing else.
+/// Waits until every service runs as declared, and every host has what the store says and nothing
+/// else.
 pub(super) async fn at_rest(test: &TestCluster) {
     patiently("store, engines and kernel agree", async || {
         for dir in LEDGERS.iter().flat_map(|(service, _)| ledger_dirs(test, service)) {

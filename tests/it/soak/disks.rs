@@ -14,8 +14,8 @@ const DISK_BYTES: u64 = 8 << 30;
 pub(super) struct Disks(Vec<PathBuf>);
 
 impl Disks {
-    /// Switches each host off, moves its data, and starts it again. The mounts are made on this machine, so that the
-    /// checks can read them, and a host inherits them when it starts.
+    /// Switches each host off, moves its data, and starts it again. The mounts are made on this
+    /// machine, so that the checks can read them, and a host inherits them when it starts.
     pub(super) async fn install(test: &mut TestCluster) -> Self {
         let mut disks = Self(Vec::new());
         for index in 0..hosts(test).len() {
@@ -42,8 +42,8 @@ impl Disks {
     }
 }
 
-/// While a disk is frozen, every write to it blocks. The path leads through the running host, because a disk from
-/// `with_disks` is mounted only there.
+/// While a disk is frozen, every write to it blocks. The path leads through the running host,
+/// because a disk from `with_disks` is mounted only there.
 pub(super) fn set_frozen(host: &Host, frozen: bool) {
     let data = format!("/proc/{}/root{}/data", host.init_pid.unwrap(), host.dir.display());
     let device = |path: &Path| path.metadata().unwrap().dev();

@@ -1,4 +1,5 @@
-//! Hours of releases and requests, in which nothing may grow. The scripts are `endurance.sh` and `endurance.py`.
+//! Hours of releases and requests, in which nothing may grow. The scripts are `endurance.sh` and
+//! `endurance.py`.
 
 use crate::harness::story::play;
 use crate::harness::with_hosts;
@@ -16,7 +17,8 @@ fn root_hours_of_releases_leave_memory_descriptors_and_disks_flat() {
     assert!(verdict.status.success(), "see the lines that begin with FAILED");
 }
 
-/// Plays the story with these arguments, and judges its samples. They stay in a file of that name below `target`.
+/// Plays the story with these arguments, and judges its samples. They stay in a file of that name
+/// below `target`.
 fn judged(name: &str, arguments: &str) -> Output {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
     std::fs::create_dir_all(folder).unwrap();

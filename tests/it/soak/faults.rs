@@ -18,7 +18,8 @@ use tokio::time::{sleep, timeout};
 /// How long a change of a service may take before the round goes on without its answer.
 const CHANGE_MAX: Duration = Duration::from_secs(3);
 
-/// All managers go away in one round of this many. The first such round comes early, so that every run has one.
+/// All managers go away in one round of this many. The first such round comes early, so that every
+/// run has one.
 const ROUNDS_PER_ABSENCE: usize = 24;
 const ABSENCE: Duration = Duration::from_secs(60);
 
@@ -34,7 +35,8 @@ enum Fault {
     KillAll(Role),
 }
 
-/// Faults that may overlap. None of them freezes a shim, since a machine that does not run at all can't fence.
+/// Faults that may overlap. None of them freezes a shim, since a machine that does not run at all
+/// can't fence.
 const FAULTS: [Fault; 10] = [
     Fault::PowerOff,
     Fault::Cut,
@@ -88,7 +90,8 @@ impl Faults<'_> {
         self.wait(0..3_000).await;
     }
 
-    /// Injects one kind of trouble for Raft, and heals it. The kinds take turns, and every second one hits the leader.
+    /// Injects one kind of trouble for Raft, and heals it. The kinds take turns, and every second
+    /// one hits the leader.
     pub(super) async fn round_against_the_store(&mut self, test: &mut TestCluster) {
         all_are_heard(test).await;
         self.wait(1_000..3_000).await;
@@ -170,7 +173,8 @@ impl Faults<'_> {
     }
 
     async fn managers_away(&mut self, test: &mut TestCluster) {
-        // Without their daemons the managers' containers run on, so the rule about healthy tasks covers those too.
+        // Without their daemons the managers' containers run on, so the rule about healthy tasks
+        // covers those too.
         let fault = if self.random.random() { Fault::PowerOff } else { Fault::KillDaemon };
         for name in managers(test).map(|host| host.name.clone()).collect::<Vec<_>>() {
             self.inject(test, &name, fault).await;
@@ -225,8 +229,8 @@ impl Faults<'_> {
     }
 }
 
-/// A shim can't fence while it is paused or waits for its disk. Such a fault therefore begins only when every node has
-/// its whole fence timeout ahead of it.
+/// A shim can't fence while it is paused or waits for its disk. Such a fault therefore begins only
+/// when every node has its whole fence timeout ahead of it.
 async fn all_are_heard(test: &TestCluster) {
     patiently("all nodes are ready", async || {
         let nodes = list(&hosts(test)[0], "/nodes").await?;

@@ -1,7 +1,8 @@
 //! The rule that healthy work is never ended.
 //!
-//! A container may end only if a fault hit it, if it is fenced, if its task was replaced on another node, or if a user
-//! ended it. Containers are found through their processes, because a daemon may be dead or frozen.
+//! A container may end only if a fault hit it, if it is fenced, if its task was replaced on another
+//! node, or if a user ended it. Containers are found through their processes, because a daemon may
+//! be dead or frozen.
 
 use super::checks::{list, patiently, real_tasks, text};
 use super::processes::{Role, container_of, processes};
@@ -37,7 +38,8 @@ impl Witness {
         self.hit.extend(pids.iter().filter_map(|&pid| container_of(pid)));
     }
 
-    /// Fails if a container has ended without a reason. The cluster must be at rest. Returns how many lived on.
+    /// Fails if a container has ended without a reason. The cluster must be at rest. Returns how
+    /// many lived on.
     pub(super) async fn judge(&mut self, test: &TestCluster) -> usize {
         let first = &hosts(test)[0];
         let services = patiently("services", async || list(first, "/services").await).await;

@@ -1,7 +1,8 @@
-//! `cargo xtask soak`: random faults on real hosts while clients write to the store and to databases.
+//! `cargo xtask soak`: random faults on real hosts while clients write to the store and to
+//! databases.
 //!
-//! The seed fixes the faults and their order, but not the timing of the cluster. No check depends on speed: a slow
-//! machine only adds lost leases and elections to the faults.
+//! The seed fixes the faults and their order, but not the timing of the cluster. No check depends
+//! on speed: a slow machine only adds lost leases and elections to the faults.
 
 mod checks;
 mod disks;
@@ -30,11 +31,13 @@ use std::time::{Duration, Instant, SystemTime};
 use writers::Writers;
 
 const MINUTES_DEFAULT: u64 = 15;
-/// A later reboot would wipe out what a fault left behind, so the hosts are also compared on the way.
+/// A later reboot would wipe out what a fault left behind, so the hosts are also compared on the
+/// way.
 const ROUNDS_PER_CHECK: usize = 4;
 
-/// Services that keep a ledger, with their published ports. `db` has a volume per slot. `solo` moves between hosts and
-/// writes to a directory that all of them share, so only fencing keeps it from running twice.
+/// Services that keep a ledger, with their published ports. `db` has a volume per slot. `solo`
+/// moves between hosts and writes to a directory that all of them share, so only fencing keeps it
+/// from running twice.
 const LEDGERS: [(&str, u16); 2] = [("db", 7_001), ("solo", 7_002)];
 const SERVICES: [&str; 5] = ["db", "solo", "web", "all", "pinned"];
 const FENCED: &str = "solo";

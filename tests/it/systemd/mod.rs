@@ -1,4 +1,5 @@
-//! Debian machines with systemd as process 1. Each test is a script in this folder; `lib.sh` has its functions.
+//! Debian machines with systemd as process 1. Each test is a script in this folder; `lib.sh` has
+//! its functions.
 
 use crate::harness::{portable_program, shoal_program};
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! Shims, records and requests that this version does not understand. None of them costs a container its life.
+//! Shims, records and requests that this version does not understand. None of them costs a
+//! container its life.
 
 use crate::daemon::damage::rewrite;
 use crate::harness::{SOON, TestCluster, eventually, shoal_program, with_cluster, with_hosts};
@@ -122,7 +123,8 @@ fn root_shim_and_netd_refuse_unknown_requests_and_keep_the_connection() {
 fn root_daemon_starts_its_own_shim_and_netd_after_its_file_was_replaced() {
     with_hosts(1, 0, &[], async |test| {
         let installed = test.dir().join("shoal");
-        // Another process writes the copy: a child of ours could inherit the descriptor and keep the file busy.
+        // Another process writes the copy: a child of ours could inherit the descriptor and keep
+        // the file busy.
         test.docker_script(&format!("cp {} shoal", shoal_program().display())).await;
         test.cluster_mut().host_mut(HOST).unwrap().exe = installed.clone();
         restart(test).await;

@@ -1,4 +1,5 @@
-//! `cargo xtask upgrade`: five hosts under load change their version one by one, and change it back.
+//! `cargo xtask upgrade`: five hosts under load change their version one by one, and change it
+//! back.
 
 use crate::harness::flow::{PORT, netd_pid};
 use crate::harness::netcheck;
@@ -224,7 +225,8 @@ impl<'a> Run<'a> {
         tokio::join!(replace, write);
     }
 
-    /// Shows that the mixed cluster schedules, and leaves a shim of this version for the later ones.
+    /// Shows that the mixed cluster schedules, and leaves a shim of this version for the later
+    /// ones.
     async fn add_task_on(&self, name: &str) {
         let service = format!("step-{}", self.step);
         let line = format!(

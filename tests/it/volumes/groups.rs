@@ -1,5 +1,5 @@
-//! The volumes of one task at one instant, and disks that know more than the cluster. The scripts are `groups.sh`
-//! and `stamps.sh`.
+//! The volumes of one task at one instant, and disks that know more than the cluster. The scripts
+//! are `groups.sh` and `stamps.sh`.
 
 use crate::harness::story::{play, tell};
 use crate::harness::{SPARES_ON_ANY_DISK, with_cluster, with_disks, with_hosts};

@@ -1,4 +1,5 @@
-//! The certificates of web sites: the local authority, signing requests for public ones, and reading what others issued.
+//! The certificates of web sites: the local authority, signing requests for public ones, and
+//! reading what others issued.
 
 use super::{Authority, CaError, Issuer, critical, extension, period};
 use crate::root_key::RootKey;
@@ -138,7 +139,8 @@ impl Site {
     }
 }
 
-/// The issuer's key identifier and the serial number, by which an authority knows a certificate (RFC 9773).
+/// The issuer's key identifier and the serial number, by which an authority knows a certificate
+/// (RFC 9773).
 pub fn renewal_id(issued: &Issued) -> Option<(Vec<u8>, Vec<u8>)> {
     let leaf = Certificate::from_der(issued.chain_der.first()?).ok()?.tbs_certificate;
     let (_, issuer) = leaf.get::<AuthorityKeyIdentifier>().ok()??;
@@ -164,7 +166,8 @@ pub fn signing_request(key_der: &[u8], host: &str) -> Result<Vec<u8>, X509Error>
     Ok(CertReq { info, algorithm: SIGNATURE_ALGORITHM, signature }.to_der()?)
 }
 
-/// Makes the root of a local authority. Whoever trusts it trusts it for private names only, even if its key is stolen.
+/// Makes the root of a local authority. Whoever trusts it trusts it for private names only, even if
+/// its key is stolen.
 pub fn local_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509Error> {
     let key = KeyPair::generate()?;
     let name = x509::name(&[(CN, "Shoal local authority"), (O, &cluster_id.to_string())])?;
@@ -245,8 +248,8 @@ pub fn issue_for(
     Ok(Site::new(vec![leaf.into()], &key.pkcs8_der, CertificateSource::Local)?.issued)
 }
 
-/// Makes a certificate for `host` that is signed by its own new key. Nobody trusts it, so it lasts as long as a root, and
-/// is never renewed.
+/// Makes a certificate for `host` that is signed by its own new key. Nobody trusts it, so it lasts
+/// as long as a root, and is never renewed.
 pub fn temporary(host: &str, now: Timestamp) -> Result<Temporary, X509Error> {
     let extensions = vec![
         critical(&BasicConstraints { ca: false, path_len_constraint: None })?,
@@ -256,8 +259,8 @@ pub fn temporary(host: &str, now: Timestamp) -> Result<Temporary, X509Error> {
     self_signed("Shoal temporary certificate", extensions, now)
 }
 
-/// Makes a new key and its certificate, for a person's login. The cluster knows the certificate by its digest, and decides by
-/// itself how long it counts.
+/// Makes a new key and its certificate, for a person's login. The cluster knows the certificate by
+/// its digest, and decides by itself how long it counts.
 pub fn client_certificate(now: Timestamp) -> Result<Temporary, X509Error> {
     let extensions = vec![
         critical(&BasicConstraints { ca: false, path_len_constraint: None })?,

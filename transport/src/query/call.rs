@@ -35,7 +35,8 @@ impl<Q: NodeQuery> Call<Q> {
         stream::try_unfold(self, next).boxed()
     }
 
-    /// As [`Self::into_stream`], for a caller that has more to send. The node may stop once the sender is dropped.
+    /// As [`Self::into_stream`], for a caller that has more to send. The node may stop once the
+    /// sender is dropped.
     pub fn split(self) -> (RpcSender, Answers<Q::Answer>) {
         let (sender, receiver) = self.stream.split();
         let answers =
@@ -56,7 +57,8 @@ impl<Q: NodeQuery> Call<Q> {
     }
 }
 
-/// The node's end of a question with one answer: reads the request, and replies with the result of `work`.
+/// The node's end of a question with one answer: reads the request, and replies with the result of
+/// `work`.
 ///
 /// # Errors
 /// The call broke.

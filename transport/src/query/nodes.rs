@@ -47,10 +47,11 @@ pub struct OtherNodes {
     pub long_calls: Arc<dyn Connector>,
 }
 
-/// The nodes that this one can ask. In all methods, the node `None` is this one, which need not be in a cluster.
+/// The nodes that this one can ask. In all methods, the node `None` is this one, which need not be
+/// in a cluster.
 ///
-/// This node is never down and has no deadline, because the caller would not get a better answer anywhere else. The
-/// messages of errors call the node "it", and leave its name to the caller.
+/// This node is never down and has no deadline, because the caller would not get a better answer
+/// anywhere else. The messages of errors call the node "it", and leave its name to the caller.
 #[derive(Clone)]
 pub struct Nodes {
     /// `None` outside of a cluster.
@@ -107,7 +108,8 @@ impl Nodes {
         within(self.deadline(node, &query), self.send(node, query)).await
     }
 
-    /// As [`Self::open`], for a node that begins its answer at once. The deadline also holds for that first frame.
+    /// As [`Self::open`], for a node that begins its answer at once. The deadline also holds for
+    /// that first frame.
     ///
     /// # Errors
     /// The node's own error, or `Unavailable` if it gives no answer.
@@ -214,8 +216,8 @@ async fn connect(
     opened.map_err(|err| unavailable(format!("it does not answer: {}", chain(&err))))
 }
 
-/// The outer error is the call's, and the inner one is the node's. The stream stays open until the answer has come,
-/// because a node may take its end to mean that the caller has given up.
+/// The outer error is the call's, and the inner one is the node's. The stream stays open until the
+/// answer has come, because a node may take its end to mean that the caller has given up.
 async fn exchange<Q: NodeQuery>(
     mut stream: RpcStream,
     query: &Q,

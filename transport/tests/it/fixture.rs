@@ -59,7 +59,8 @@ impl Cluster {
     }
 }
 
-/// Answers every call with its number, holds `Session` streams open as an echo, and issues certificates.
+/// Answers every call with its number, holds `Session` streams open as an echo, and issues
+/// certificates.
 pub(crate) struct Handler {
     cluster: Arc<Cluster>,
     pub(crate) token: JoinToken,

@@ -147,7 +147,8 @@ impl Relay {
                     client = Some(from);
                     Some(server)
                 };
-                // Late packets of the server that was taken away are lost, as those of a killed one.
+                // Late packets of the server that was taken away are lost, as those of a killed
+                // one.
                 if let Some(to) = to.filter(|_| from == server || !servers.contains(&from)) {
                     socket.send_to(&bytes[..length], to).await.unwrap();
                 }

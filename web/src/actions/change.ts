@@ -1,4 +1,5 @@
-// Changes a spec as Docker's API wants it: read it, edit it, and send it with the version that was read.
+// Changes a spec as Docker's API wants it: read it, edit it, and send it with the version that was
+// read.
 
 import { ApiError, docker } from "../api/client";
 

@@ -1,4 +1,5 @@
-// Adds, changes and removes routes. They are texts in a label of their service, and the daemon parses them.
+// Adds, changes and removes routes. They are texts in a label of their service, and the daemon
+// parses them.
 
 import { canWrite, toChange } from "../api/client";
 import type { Service, ServiceSpec } from "../api/docker";
@@ -12,7 +13,9 @@ const LABEL = "shoal.routes";
 
 const OPTIONS_HINT = "Such as `compress,rate-limit=20/s`, or `redirect=HOST` without a port.";
 
-/** The daemon writes semicolons between the routes, and double quotes around an option that has one. */
+/**
+ * The daemon writes semicolons between the routes, and double quotes around an option that has one.
+ */
 const routesIn = ({ Labels }: ServiceSpec) =>
   (Labels[LABEL]?.match(/("[^"]*"|[^;"])+/g) ?? []).map((it) => it.trim());
 
@@ -23,7 +26,10 @@ const isRoute = (text: string, name: string) =>
 const textOf = ({ Spec }: Service, name: string) =>
   routesIn(Spec).find((it) => isRoute(it, name)) ?? name;
 
-/** Takes the text `removed` out, and puts `added` in. It never drops a protection that the user has not seen. */
+/**
+ * Takes the text `removed` out, and puts `added` in. It never drops a protection that the user has
+ * not seen.
+ */
 const replacing =
   (removed: string | undefined, added?: string): Edit =>
   (spec) => {

@@ -57,7 +57,10 @@ export const createSecret = (kind: SecretKind): Action<"name" | "stack" | "data"
   },
 });
 
-/** Stores new data. `text` is the present data of a config. The daemon refuses it if `secret` has changed meanwhile. */
+/**
+ * Stores new data. `text` is the present data of a config. The daemon refuses it if `secret` has
+ * changed meanwhile.
+ */
 export function updateSecret(kind: SecretKind, secret: Secret, text = ""): Action<"data"> {
   const { ID, Version, Spec } = secret;
   const stack = stackIn(Spec.Labels);

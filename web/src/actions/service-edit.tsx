@@ -7,7 +7,9 @@ import type { Action } from "../ui/action";
 import { changeSpec, readSpec } from "./change";
 import { Preview } from "./plan";
 
-/** Changes only what the user has asked for, in a spec that was just read. It may throw to refuse. */
+/**
+ * Changes only what the user has asked for, in a spec that was just read. It may throw to refuse.
+ */
 export type Edit = (spec: ServiceSpec) => void;
 
 /** `result` completes a sentence that begins with the service's name. */
@@ -22,7 +24,10 @@ export async function plan({ ID }: Service, edit: Edit) {
   return v1("post", "/plan", { body: { Services: [{ ...Spec }] } });
 }
 
-/** The part of an action that plans and makes an edit. While `editOf` returns none, the form is incomplete. */
+/**
+ * The part of an action that plans and makes an edit. While `editOf` returns none, the form is
+ * incomplete.
+ */
 export function editing<Key extends string = never>(
   service: Service,
   editOf: (values: Record<Key, string>) => Edit | undefined,

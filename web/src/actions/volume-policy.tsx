@@ -22,8 +22,8 @@ const review = async (id: string, body: Policy) =>
   (await v1("post", "/volumes/{name}/policy/review", { name: id, body })).Warnings;
 
 /**
- * Edits the settings as they are now, so that all which `edit` leaves alone stay. Returns the volume
- * as it was, and the leader's warnings.
+ * Edits the settings as they are now, so that all which `edit` leaves alone stay. Returns the
+ * volume as it was, and the leader's warnings.
  */
 export const changePolicy = ({ ID }: Volume, edit: (policy: Policy) => Policy) =>
   againIfStale(async () => {
@@ -41,7 +41,9 @@ export function Review({ volume, policy }: { volume: Volume; policy: Policy }) {
   return <Warnings texts={data} />;
 }
 
-/** Unlike a service, a volume keeps such a change through deployments, until the file changes too. */
+/**
+ * Unlike a service, a volume keeps such a change through deployments, until the file changes too.
+ */
 export const Declared = ({ volume, name }: { volume: Volume; name: string }) => (
   <Note tone="warn">
     <Prose

@@ -1,4 +1,5 @@
-// Requests to the page's server, and through it to the daemon. docs/reference/dashboard.md has the protocol.
+// Requests to the page's server, and through it to the daemon. docs/reference/dashboard.md has the
+// protocol.
 
 import { Observable } from "../observable";
 import type { components, paths } from "./schema";
@@ -30,7 +31,10 @@ const whoami = () => (typeof session.value === "object" ? session.value.caller :
 export const seesMachines = () =>
   hasRole("admin") || !!whoami()?.Grants.some((grant) => grant.Stacks.includes("*"));
 
-/** Whether the caller has this role in `stack`, or else in some stack. It only decides what the page offers. */
+/**
+ * Whether the caller has this role in `stack`, or else in some stack. It only decides what the page
+ * offers.
+ */
 export function hasRole(role: V1["GrantRole"], stack?: string) {
   const caller = whoami();
   const covers = (pattern: string) =>
@@ -40,7 +44,10 @@ export function hasRole(role: V1["GrantRole"], stack?: string) {
   return !caller || caller.Admin || caller.Grants.some(fits);
 }
 
-/** Who may do something: an admin, or also a deployer of the stack. The empty name stands for any stack. */
+/**
+ * Who may do something: an admin, or also a deployer of the stack. The empty name stands for any
+ * stack.
+ */
 export type Right = "admin" | { deployerOf: string };
 
 export const ANY_DEPLOYER: Right = { deployerOf: "" };

@@ -1,4 +1,5 @@
-// Keeps the session's list of locked stacks current, so that no page offers a deployer what would be refused.
+// Keeps the session's list of locked stacks current, so that no page offers a deployer what would
+// be refused.
 
 import { hasRole, isForbidden, session, v1 } from "./client";
 

@@ -25,7 +25,9 @@ type Notice =
 interface Receiver {
   open?(): void;
   data(bytes: Uint8Array): void;
-  /** Called once, with the error or a program's exit code, unless the caller has closed the socket. */
+  /**
+   * Called once, with the error or a program's exit code, unless the caller has closed the socket.
+   */
   end(result: ApiError | number | null): void;
 }
 
@@ -46,7 +48,8 @@ export function connect(path: string, receiver: Receiver) {
     receiver.end(new ApiError(notice.Status, notice.Code, notice.Message));
   };
   socket.onclose = () => {
-    // A browser does not tell why a handshake has failed. This request finds out if it was the token.
+    // A browser does not tell why a handshake has failed. This request finds out if it was the
+    // token.
     request("GET", "/ui/session").catch(() => {});
     receiver.end(serverGone());
   };
@@ -56,7 +59,9 @@ export function connect(path: string, receiver: Receiver) {
   return { close, send };
 }
 
-/** Takes text that is cut at any byte, and passes on lines. One that never ends keeps `charsMax`. */
+/**
+ * Takes text that is cut at any byte, and passes on lines. One that never ends keeps `charsMax`.
+ */
 export function lineSplitter(onLine: (line: string) => void, charsMax = Infinity) {
   const decoder = new TextDecoder();
   let rest = "";

@@ -18,7 +18,8 @@ type Content = V1["StackContent"];
 export function Releases({ stack, status }: { stack: string; status: V1["StackStatus"] }) {
   const versions = status.Versions;
   const lastGood = versions.findLast((it) => it.State === "completed");
-  // Files and build logs may hold passwords, so viewers get neither, nor does a read-only page get the logs.
+  // Files and build logs may hold passwords, so viewers get neither, nor does a read-only page get
+  // the logs.
   const seesFiles = hasRole("deployer", stack);
   const seesBuilds = seesFiles && typeof session.value === "object" && !session.value.ReadOnly;
   const load = () =>

@@ -21,7 +21,9 @@ type Condition = V1["Condition"];
 const Remedies = lazy(() => import("./remedies"), "Remedies");
 
 const FIRST_ROWS = 4;
-/** Notices fill up only this many rows, so that they do not push the rest of the page out of sight. */
+/**
+ * Notices fill up only this many rows, so that they do not push the rest of the page out of sight.
+ */
 const FIRST_ROWS_WITH_NOTICES = 2;
 
 /** The page with the details of a condition of the whole cluster. */

@@ -1,4 +1,5 @@
-// The lines of a log: their times, their sources, their colours, and what a search has found in them.
+// The lines of a log: their times, their sources, their colours, and what a search has found in
+// them.
 
 import { type Piece, pieces } from "../ansi";
 import { literally } from "../api/logs";

@@ -1,4 +1,5 @@
-// A log with its filters. It draws only its last lines, so a flood costs little more than a trickle.
+// A log with its filters. It draws only its last lines, so a flood costs little more than a
+// trickle.
 
 import type { ComponentChildren as Children } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
@@ -164,7 +165,10 @@ function Nothing({ search, since, until }: LogFilter) {
   return <Empty icon="events" title="No output in this time" text={text} />;
 }
 
-/** Keeps the box at its newest line. While the user reads, the lines stand still until `question` changes. */
+/**
+ * Keeps the box at its newest line. While the user reads, the lines stand still until `question`
+ * changes.
+ */
 function useView(newest: Numbered[], question: string) {
   const [paused, setPaused] = useState<{ lines: Numbered[]; limit: number }>();
   useEffect(() => setPaused(undefined), [question]);

@@ -33,7 +33,10 @@ export function Rollout({ service, progress }: { service: Service; progress: Loa
   );
 }
 
-/** The main button takes a failing release back. It goes on only with one that nothing speaks against. */
+/**
+ * The main button takes a failing release back. It goes on only with one that nothing speaks
+ * against.
+ */
 function Steering({ service, progress }: { service: Service; progress: Progress }) {
   const { State } = service.UpdateStatus!;
   const fails = isFailing(service, progress);

@@ -54,7 +54,10 @@ export function TaskSettings({ spec, brief }: { spec: TaskSpec; brief?: boolean 
   );
 }
 
-/** The watch has Shoal's own settings as labels, so each of them gets a row here by itself. Routes have a card. */
+/**
+ * The watch has Shoal's own settings as labels, so each of them gets a row here by itself. Routes
+ * have a card.
+ */
 export function ServiceSettings({ service }: { service: Service }) {
   const { Labels, Mode, UpdateConfig: update, TaskTemplate } = service.Spec;
   const { Order = "stop-first", FailureAction = "pause" } = {

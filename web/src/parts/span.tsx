@@ -23,6 +23,8 @@ export const SpanChoice = () => (
   />
 );
 
-/** Where a chart begins. What has begun lately then fills it, instead of being a dot at its edge. */
+/**
+ * Where a chart begins. What has begun lately then fills it, instead of being a dot at its edge.
+ */
 export const firstStep = (isRecorded: boolean[]) =>
   Math.max(0, Math.min(isRecorded.indexOf(true) - 1, isRecorded.length - STEPS_MIN));

@@ -1,4 +1,5 @@
-// The deployment of a stack while it runs, while its canary waits for a decision, and after it has failed.
+// The deployment of a stack while it runs, while its canary waits for a decision, and after it has
+// failed.
 
 import { abortStack, promoteStack, rollBackStack } from "../actions/stack";
 import { canWrite, toChange, type V1 } from "../api/client";

@@ -14,7 +14,10 @@ const POINTS_MAX = 180;
 type Series = V1["TrafficSeries"];
 
 interface Props {
-  /** The names of services. One gets a line for each version, and several get a line each. Without it, all count. */
+  /**
+   * The names of services. One gets a line for each version, and several get a line each. Without
+   * it, all count.
+   */
   services?: string[];
   /** Releases, for example. */
   marks?: Mark[];

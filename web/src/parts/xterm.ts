@@ -5,7 +5,9 @@ import { Terminal } from "@xterm/xterm";
 import { ApiError, withQuery } from "../api/client";
 import { connect } from "../api/stream";
 
-/** More output than this that is not drawn yet is dropped, so that a flood can't exhaust the tab. */
+/**
+ * More output than this that is not drawn yet is dropped, so that a flood can't exhaust the tab.
+ */
 const BACKLOG_BYTES_MAX = 8 << 20;
 
 /** Each is an id. A one-off task runs its own command instead of a shell. */

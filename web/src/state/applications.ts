@@ -64,8 +64,8 @@ export function applications(from: Sources): Application[] {
 }
 
 /**
- * Returns the function that finds the volumes of a service. A mount names its volume, unless the name
- * is a template. Then the volume names the service.
+ * Returns the function that finds the volumes of a service. A mount names its volume, unless the
+ * name is a template. Then the volume names the service.
  */
 export function volumeFinder(volumes: V1["Volume"][]) {
   const byName = groupBy(volumes, (it) => it.Name);
@@ -181,7 +181,10 @@ const lacksReplicas = ({ ServiceStatus: counts }: Service) =>
 /** What a route does for visitors. The service of one that is `stopped` was scaled to zero. */
 const toneOf = (route: Route) => (route.State === "stopped" ? "stopped" : routeState(route).tone);
 
-/** A route that nobody visits can't be seen to fail. If it is impaired, it fares like its service's other routes. */
+/**
+ * A route that nobody visits can't be seen to fail. If it is impaired, it fares like its service's
+ * other routes.
+ */
 function tonesOf(routes: Route[], traffic?: V1["RouteTraffic"]) {
   const failing = new Set(routes.filter((it) => it.State === "failing").map((it) => it.ServiceID));
   return routes.map((route) => {
@@ -215,7 +218,9 @@ function activityOf({ summary }: Application, servers: Service[]) {
 export const missedServices = (app: Application) =>
   app.services.filter((it) => !isJob(it) && !isWanted(it) && isMissed(app, it));
 
-/** Whether it matters that this service is stopped: it has a route, or it is probably a database. */
+/**
+ * Whether it matters that this service is stopped: it has a route, or it is probably a database.
+ */
 const isMissed = ({ routes, volumes }: Application, { ID, Spec }: Service) =>
   routes.some((it) => it.ServiceID === ID) ||
   Spec.TaskTemplate.ContainerSpec.Mounts?.some(

@@ -1,4 +1,5 @@
-// Follows the events or the audit log. Both send their past, say `synced`, and go on with what is new.
+// Follows the events or the audit log. Both send their past, say `synced`, and go on with what is
+// new.
 
 import { useEffect, useState } from "preact/hooks";
 import type { Call, V1 } from "../api/client";

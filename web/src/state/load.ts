@@ -7,7 +7,9 @@ import { Observable, throttled } from "../observable";
 
 const RELOAD_GAP_MS = 300;
 const RETRY_MS = 3000;
-/** Nodes record their usage and their requests this often, so asking more often tells nothing new. */
+/**
+ * Nodes record their usage and their requests this often, so asking more often tells nothing new.
+ */
 export const SAMPLE_MS = 10_000;
 
 /** Both are set if a later attempt has failed. Neither is while the first one runs. */
@@ -73,7 +75,9 @@ export function useLoad<T>(
   return state.key === key ? state : {};
 }
 
-/** Reads one of Docker's routes, and again after each event of the engine about an object of `type`. */
+/**
+ * Reads one of Docker's routes, and again after each event of the engine about an object of `type`.
+ */
 export function useEngine<T>(path: string, type: "container" | "image" | "volume" | "network") {
   const [events, setEvents] = useState(0);
   useEffect(() => {

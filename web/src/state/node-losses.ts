@@ -1,4 +1,5 @@
-// What the death of each node would cost. The leader simulates each one, so the page asks sparingly.
+// What the death of each node would cost. The leader simulates each one, so the page asks
+// sparingly.
 
 import { hasRole, v1, type V1 } from "../api/client";
 import type { Node } from "../api/docker";
@@ -10,7 +11,10 @@ import { nodeName, type State, state, urgency } from "./objects";
 /** One round asks about at most this many nodes, and begins no question after this time. */
 const NODES_MAX = 12;
 const ROUND_MS_MAX = 10_000;
-/** The rest after a round is this many times as long as the round, so that the leader has time for other work. */
+/**
+ * The rest after a round is this many times as long as the round, so that the leader has time for
+ * other work.
+ */
 const REST_FACTOR = 10;
 const EVERY_MS = 15_000;
 

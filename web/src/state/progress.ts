@@ -29,7 +29,9 @@ export function isFailing(service: Service, progress: V1["Progress"] | undefined
   return progress.Phase === "failed" || !!trouble(service.ID);
 }
 
-/** Whether the task has the unfinished release. A task that replaces a lost old one is young too. */
+/**
+ * Whether the task has the unfinished release. A task that replaces a lost old one is young too.
+ */
 export function isOfRelease({ UpdateStatus, Spec }: Service, task: Task) {
   const program = ({ ContainerSpec: it }: Task["Spec"]) =>
     JSON.stringify([it.Image, it.Command ?? [], it.Args ?? [], it.Env ?? []]);

@@ -29,7 +29,9 @@ export const releaseMarks = (versions: { Version: number; CreatedAt: string }[] 
 export const canariesOf = ({ Services }: V1["StackStatus"]) =>
   Services.filter((it) => it.Progress?.Versions.length);
 
-/** A stack's canary is as good as the worst of its services, each of which the leader has judged. */
+/**
+ * A stack's canary is as good as the worst of its services, each of which the leader has judged.
+ */
 export function canaryHealth(stack: V1["StackStatus"]): V1["CanaryHealth"] {
   const healths = canariesOf(stack).map((it) =>
     it.Stage === "failed" ? "failing" : it.Progress?.CanaryHealth,

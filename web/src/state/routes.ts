@@ -98,7 +98,10 @@ export function recentErrors({ recent }: Traffic): State | undefined {
   return share >= NOTABLE_ERROR_SHARE ? state("warn", "recent errors") : undefined;
 }
 
-/** The daemon raises no problem for the errors of a single path or client. The page still shows them. */
+/**
+ * The daemon raises no problem for the errors of a single path or client. The page still shows
+ * them.
+ */
 export function unlessErrors(known: State, traffic: Traffic) {
   const errors = known.tone !== "idle" && recentErrors(traffic);
   return errors && urgency(errors) < urgency(known) ? errors : known;
@@ -123,10 +126,15 @@ export const servingState = (service: Service, traffic?: V1["RouteTraffic"]) =>
     sumTraffic(traffic, (it) => it.Service === service.Spec.Name),
   );
 
-/** Only letters, digits and hyphens, so neither a wildcard nor anything that changes a URL's meaning. */
+/**
+ * Only letters, digits and hyphens, so neither a wildcard nor anything that changes a URL's
+ * meaning.
+ */
 const HOST_NAME = /^[a-z0-9-]+(\.[a-z0-9-]+)*$/i;
 
-/** Where a browser finds the route, if it has one address. Proxies always use the ports 80 and 443. */
+/**
+ * Where a browser finds the route, if it has one address. Proxies always use the ports 80 and 443.
+ */
 export function routeUrl({ Host, Path = "", TLS }: V1["Route"]): string | undefined {
   if (!HOST_NAME.test(Host) || !/^(\/|$)/.test(Path)) return undefined;
   const path = Path.replace(/[^\w/%.~!$&'()*+,;=:@-]/gu, encodeURIComponent);

@@ -38,7 +38,10 @@ export interface Users {
 /** The secret of backups whose settings name none. */
 const USUAL_BACKUP_SECRET = "backup";
 
-/** Returns the function that finds the users. The daemon knows a few more, and has the last word on a removal. */
+/**
+ * Returns the function that finds the users. The daemon knows a few more, and has the last word on
+ * a removal.
+ */
 export function useSecretUsers() {
   const { volume } = cluster.use();
   const routes = groupBy(useRoutes().data ?? [], (it) => it.ServiceID);

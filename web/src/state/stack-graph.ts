@@ -1,9 +1,15 @@
-// Arranges the services of a stack in rows, with a vertical line for each service that others depend on.
+// Arranges the services of a stack in rows, with a vertical line for each service that others
+// depend on.
 
-/** More lines side by side could not be told apart. The rows also name their dependencies in words. */
+/**
+ * More lines side by side could not be told apart. The rows also name their dependencies in words.
+ */
 const LANES_MAX = 6;
 
-/** The dependencies of each service, by name. Its order decides between services that are otherwise equal. */
+/**
+ * The dependencies of each service, by name. Its order decides between services that are otherwise
+ * equal.
+ */
 export type Dependencies = Map<string, string[]>;
 
 /** Leads from the rows `from` down to the row `to`, on which they depend. */

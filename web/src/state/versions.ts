@@ -4,7 +4,10 @@ import type { V1 } from "../api/client";
 
 type Version = V1["SpecVersion"];
 
-/** Whether the changes of these consecutive versions undo each other. Unlike specs, changes tell the versions of secrets. */
+/**
+ * Whether the changes of these consecutive versions undo each other. Unlike specs, changes tell the
+ * versions of secrets.
+ */
 function cancelOut(versions: Version[]) {
   if (versions.some((it) => !it.Changes)) return false;
   const changes = versions.flatMap((it) => it.Changes ?? []);

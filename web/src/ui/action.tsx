@@ -15,7 +15,9 @@ import { Command, Prose } from "./text";
 
 const TOAST_MS = 6000;
 
-/** How an action has ended. With a value or a warning, a dialog shows it until the user has read it. */
+/**
+ * How an action has ended. With a value or a warning, a dialog shows it until the user has read it.
+ */
 export interface Outcome {
   text: string;
   /** What the action has made and nobody can look up later, such as a token. */
@@ -36,7 +38,10 @@ export interface Action<Key extends string = never> {
   /** Only who has this right gets the button. */
   needs: Right;
   text?: string;
-  /** The stack whose file defines what is changed. The dialog then says that the change will not last. */
+  /**
+   * The stack whose file defines what is changed. The dialog then says that the change will not
+   * last.
+   */
   definedBy?: string | null;
   /** It destroys something, or interrupts what runs. */
   danger?: boolean;

@@ -24,7 +24,10 @@ export function lazy<Module, Name extends keyof Module>(load: () => Promise<Modu
   };
 }
 
-/** A browser remembers that a module has failed, and an upgrade renames the files. A reload helps with both. */
+/**
+ * A browser remembers that a module has failed, and an upgrade renames the files. A reload helps
+ * with both.
+ */
 const NotLoaded = () => (
   <Note tone="bad">
     This page could not be loaded. Either the server does not answer, or Shoal has been upgraded.{" "}

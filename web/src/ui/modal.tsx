@@ -1,4 +1,5 @@
-// The browser's own dialog, which keeps the focus inside, closes on Escape, and gives the focus back.
+// The browser's own dialog, which keeps the focus inside, closes on Escape, and gives the focus
+// back.
 
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";

@@ -1,5 +1,5 @@
-// A table that sorts, filters, and draws only its first rows until more are asked for. On a phone each
-// row wraps instead, so that no name has to break.
+// A table that sorts, filters, and draws only its first rows until more are asked for. On a phone
+// each row wraps instead, so that no name has to break.
 
 import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";

@@ -69,7 +69,10 @@ export function Meter({ share, tone, plain }: { share: number; tone?: Tone; plai
   );
 }
 
-/** A command to copy. Its `shoal` is replaced by the words that reach the same daemon, unless it is run `elsewhere`. */
+/**
+ * A command to copy. Its `shoal` is replaced by the words that reach the same daemon, unless it is
+ * run `elsewhere`.
+ */
 export function Command({ line, elsewhere }: { line: string; elsewhere?: boolean }) {
   const [copied, setCopied] = useState("");
   const start = typeof session.value === "object" && !elsewhere ? session.value.Command : "shoal";

@@ -1,4 +1,5 @@
-// Reads what an application has written and what has happened to it: logs, the runs of a job, and events.
+// Reads what an application has written and what has happened to it: logs, the runs of a job, and
+// events.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";

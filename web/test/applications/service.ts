@@ -1,4 +1,5 @@
-// A service's page and the routes: editing, the terminal, and a canary that fails and one that works.
+// A service's page and the routes: editing, the terminal, and a canary that fails and one that
+// works.
 
 import assert from "node:assert/strict";
 import { deploy, visit } from "../application";
@@ -7,7 +8,10 @@ import { type Dashboard, eventually, see, shoal } from "../harness";
 const WEB = "cafe_web";
 const HOST = "cafe.localhost";
 
-/** The page `/cgi-bin/menu` answers with the status in a variable. Requests take no release back, so the user has to. */
+/**
+ * The page `/cgi-bin/menu` answers with the status in a variable. Requests take no release back, so
+ * the user has to.
+ */
 const FILE = `
 services:
   web:

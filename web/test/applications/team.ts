@@ -1,4 +1,5 @@
-// An admin writes secrets, sets up alerts, lets a colleague and a CI job in, and reads the audit log.
+// An admin writes secrets, sets up alerts, lets a colleague and a CI job in, and reads the audit
+// log.
 
 import assert from "node:assert/strict";
 import { deploy } from "../application";

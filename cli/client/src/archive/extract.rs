@@ -1,8 +1,10 @@
-//! Unpacks what `cp` gets from a container. The archive is a stranger's, and the user is often root.
+//! Unpacks what `cp` gets from a container. The archive is a stranger's, and the user is often
+//! root.
 //!
-//! Nothing is written outside the one name that the user asked for. No symbolic link is followed, whether it is from the
-//! archive or was there before, and no existing file is written to: it is replaced. Devices are never made.
-//! The engine's extractor does not fit: it follows links inside its root, and here the root holds the user's files.
+//! Nothing is written outside the one name that the user asked for. No symbolic link is followed,
+//! whether it is from the archive or was there before, and no existing file is written to: it is
+//! replaced. Devices are never made. The engine's extractor does not fit: it follows links inside
+//! its root, and here the root holds the user's files.
 
 use crate::error::{CliError, Result};
 use nix::errno::Errno;
@@ -62,7 +64,8 @@ impl Extraction {
                 Kind::CharDevice | Kind::BlockDevice => {
                     eprintln!("WARNING: skipped the device {path:?}")
                 }
-                // macOS can't make a pipe in an open directory, and a path might lead through a link.
+                // macOS can't make a pipe in an open directory, and a path might lead through a
+                // link.
                 Kind::Fifo if cfg!(not(target_os = "linux")) => {
                     eprintln!("WARNING: skipped the pipe {path:?}")
                 }
@@ -179,7 +182,8 @@ fn replace(
     })
 }
 
-/// The inodes of the files that were unpacked. On a Mac, `Makefile` and `makefile` are usually one file.
+/// The inodes of the files that were unpacked. On a Mac, `Makefile` and `makefile` are usually one
+/// file.
 #[derive(Default)]
 struct MadeFiles(HashSet<(libc::dev_t, libc::ino_t)>);
 
@@ -219,7 +223,8 @@ mod tests {
     use shoal_tree::TarWriter;
     use std::os::unix::fs::MetadataExt;
 
-    /// Copies `a` to `out`, beside a file that must stay as it is. Returns the mode of `out/x`, if it was made.
+    /// Copies `a` to `out`, beside a file that must stay as it is. Returns the mode of `out/x`, if
+    /// it was made.
     fn extract(entries: &[(Kind, &str, &str)]) -> Result<Option<u32>> {
         let dir = tempfile::tempdir().unwrap();
         let victim = dir.path().join("victim");

@@ -14,7 +14,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Writes the response to a file, or to standard output. A file is replaced only by a complete archive.
+/// Writes the response to a file, or to standard output. A file is replaced only by a complete
+/// archive.
 pub(crate) async fn download(call: Call, to: Option<&Path>) -> Result<()> {
     save(Box::pin(call.chunks()), to).await
 }

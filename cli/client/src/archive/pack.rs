@@ -39,7 +39,8 @@ pub(crate) fn pack(source: PathBuf, name: PathBuf) -> Chunks {
     })
 }
 
-/// An archive of a directory without what its `.dockerignore` excludes. Nothing is read before it is wanted.
+/// An archive of a directory without what its `.dockerignore` excludes. Nothing is read before it
+/// is wanted.
 pub(crate) fn directory(dir: &Path) -> Result<Chunks> {
     let root = Root::open(dir).map_err(CliError::file("open the context", dir))?;
     let fill = move |sink: &mut Sink<'_>| {

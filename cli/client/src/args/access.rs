@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum AccessCommand {
-    /// Serve the API and the dashboard on every manager, to those who log in; or change the settings
+    /// Serve the API and the dashboard on every manager, to those who log in; or change the
+    /// settings
     Open(OpenArgs),
     /// Close the port and end its connections; its settings and all logins are kept
     Close,
@@ -28,7 +29,8 @@ pub(crate) struct OpenArgs {
     /// Remove the name, so that a route may have it
     #[arg(long, conflicts_with = "name")]
     pub(crate) no_name: bool,
-    /// Replace the root certificate that clients verify the port with; ends all logins and removes all tokens
+    /// Replace the root certificate that clients verify the port with; ends all logins and removes
+    /// all tokens
     #[arg(long)]
     pub(crate) new_root: bool,
 }

@@ -42,10 +42,12 @@ pub(crate) struct AddArgs {
     /// The receiver's name (default: its type)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// webhook, slack, discord, ntfy, alertmanager or heartbeat (default: by the URL, or else webhook)
+    /// webhook, slack, discord, ntfy, alertmanager or heartbeat (default: by the URL, or else
+    /// webhook)
     #[arg(long = "type", value_name = "TYPE")]
     pub(crate) kind: Option<ReceiverType>,
-    /// What messages call this cluster (default: Shoal in titles, and the beginning of its id in fields for programs)
+    /// What messages call this cluster (default: Shoal in titles, and the beginning of its id in
+    /// fields for programs)
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     /// The least severity that is sent: notice, warning (default) or critical

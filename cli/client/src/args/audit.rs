@@ -57,7 +57,8 @@ pub(crate) enum AuditCommand {
     Stop,
     /// Send all records to a syslog server or a URL
     Send {
-        /// https://… or http://…; for syslog tcp+tls://HOST:PORT, tcp://…, udp://… or unix://PATH; `-` reads standard input
+        /// https://… or http://…; for syslog tcp+tls://HOST:PORT, tcp://…, udp://… or unix://PATH;
+        /// `-` reads standard input
         url: String,
         /// The receiver's name (default: http or syslog)
         #[arg(long)]

@@ -23,7 +23,8 @@ pub(crate) enum BuilderCommand {
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct BuildArgs {
-    /// A directory, the URL of a git repository or an archive, or - for an archive or a Dockerfile on standard input
+    /// A directory, the URL of a git repository or an archive, or - for an archive or a Dockerfile
+    /// on standard input
     pub(crate) context: String,
     /// Name for the image: NAME[:TAG]
     #[arg(short, long)]
@@ -46,13 +47,16 @@ pub(crate) struct BuildArgs {
     /// Agent or keys for RUN --mount=type=ssh: default or ID[=SOCKET|KEY[,KEY]]
     #[arg(long)]
     pub(crate) ssh: Vec<String>,
-    /// Named context for FROM or --from: NAME=DIRECTORY, NAME=URL, NAME=docker-image://IMAGE or NAME=oci-layout://PATH
+    /// Named context for FROM or --from: NAME=DIRECTORY, NAME=URL, NAME=docker-image://IMAGE or
+    /// NAME=oci-layout://PATH
     #[arg(long)]
     pub(crate) build_context: Vec<String>,
-    /// Send the result here, and keep no image: DIRECTORY, -, type=local|tar|oci|docker,dest=PATH or type=image|registry
+    /// Send the result here, and keep no image: DIRECTORY, -, type=local|tar|oci|docker,dest=PATH
+    /// or type=image|registry
     #[arg(short, long, conflicts_with = "check")]
     pub(crate) output: Vec<String>,
-    /// Annotation for the image: KEY=VALUE, or LEVEL:KEY=VALUE with index, manifest or manifest-descriptor
+    /// Annotation for the image: KEY=VALUE, or LEVEL:KEY=VALUE with index, manifest or
+    /// manifest-descriptor
     #[arg(long)]
     pub(crate) annotation: Vec<String>,
     /// Label for the image: KEY=VALUE
@@ -70,10 +74,12 @@ pub(crate) struct BuildArgs {
     /// Stages to build without the cache
     #[arg(long, value_delimiter = ',')]
     pub(crate) no_cache_filter: Vec<String>,
-    /// Image or cache whose steps are reused: NAME, type=registry,ref=NAME or type=local,src=DIRECTORY
+    /// Image or cache whose steps are reused: NAME, type=registry,ref=NAME or
+    /// type=local,src=DIRECTORY
     #[arg(long)]
     pub(crate) cache_from: Vec<String>,
-    /// Export the steps for --cache-from: NAME, type=registry,ref=NAME or type=local,dest=DIRECTORY; also mode=max, ignore-error=true
+    /// Export the steps for --cache-from: NAME, type=registry,ref=NAME or
+    /// type=local,dest=DIRECTORY; also mode=max, ignore-error=true
     #[arg(long)]
     pub(crate) cache_to: Vec<String>,
     /// Allow extra privileges for RUN steps
@@ -82,7 +88,8 @@ pub(crate) struct BuildArgs {
     /// Check the Dockerfile for mistakes, and build nothing
     #[arg(long)]
     pub(crate) check: bool,
-    /// Instead of building: check the Dockerfile, outline what the target needs, or list the targets
+    /// Instead of building: check the Dockerfile, outline what the target needs, or list the
+    /// targets
     #[arg(long, value_parser = ["build", "check", "outline", "targets"])]
     pub(crate) call: Option<String>,
     /// Push the image under each of its names
@@ -115,7 +122,8 @@ pub(crate) struct BuildArgs {
     /// Only print the image ID
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Kind of output; auto is tty on a terminal, and otherwise the lines of Docker's classic builder
+    /// Kind of output; auto is tty on a terminal, and otherwise the lines of Docker's classic
+    /// builder
     #[arg(long, env = "BUILDKIT_PROGRESS", value_parser = ["auto", "plain", "tty", "rawjson", "quiet", "none"])]
     pub(crate) progress: Option<String>,
     /// Write the image ID to a file

@@ -36,7 +36,8 @@ pub(crate) enum CertCommand {
         /// Do not wait until the sites have their new certificates
         #[arg(short, long)]
         detach: bool,
-        /// account (its key at the ACME authority), sites (the keys of all certificates) or local-root
+        /// account (its key at the ACME authority), sites (the keys of all certificates) or
+        /// local-root
         #[arg(required = true, value_name = "KEYS")]
         kinds: Vec<KeyKind>,
     },

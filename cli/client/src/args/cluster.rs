@@ -66,7 +66,8 @@ pub(crate) enum NodeCommand {
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Confirm that silent nodes are switched off, so that after a recovery no volume waits for them
+    /// Confirm that silent nodes are switched off, so that after a recovery no volume waits for
+    /// them
     DeclareOff {
         /// Names or IDs
         #[arg(required = true, value_name = "NODE")]
@@ -202,7 +203,8 @@ pub(crate) struct TraefikFlags {
     /// Open only the services with one of these labels; replaces the list; or none
     #[arg(long, value_name = "NAME=VALUE")]
     pub(crate) traefik_public_label: Vec<String>,
-    /// An unknown label that protects nothing: NAME, NAME=VALUE or PREFIX*; replaces the list; or none
+    /// An unknown label that protects nothing: NAME, NAME=VALUE or PREFIX*; replaces the list; or
+    /// none
     #[arg(long, value_name = "LABEL")]
     pub(crate) traefik_harmless_label: Vec<String>,
     /// What an entry point of Traefik was: http, https or private; replaces the list; or none
@@ -221,7 +223,8 @@ pub(crate) struct AuthorityFlags {
     /// Validity period of node certificates
     #[arg(long, value_name = "DURATION")]
     pub(crate) cert_expiry: Option<String>,
-    /// A service that signs certificates: protocol=cfssl,url=URL[,cacert=FILE][,profile=NAME], or none
+    /// A service that signs certificates: protocol=cfssl,url=URL[,cacert=FILE][,profile=NAME], or
+    /// none
     #[arg(long, value_name = "SPEC")]
     pub(crate) external_ca: Vec<String>,
 }
@@ -250,7 +253,8 @@ pub(crate) struct SettingFlags {
     /// cluster) or open
     #[arg(long, value_name = "MODE")]
     pub(crate) cloud_metadata: Option<shoal_wire::docker::settings::CloudMetadata>,
-    /// Believe the forwarded headers of these peers of the ingress nodes; replaces the list; or none
+    /// Believe the forwarded headers of these peers of the ingress nodes; replaces the list; or
+    /// none
     #[arg(long, value_name = "CIDR")]
     pub(crate) trusted_proxy: Vec<String>,
     /// Expect the PROXY protocol from trusted proxies
@@ -308,7 +312,8 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct StateBackupFlags {
-    /// A repository of restic that no volume uses: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, or a path on the leader
+    /// A repository of restic that no volume uses: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, or a path
+    /// on the leader
     #[arg(long, value_name = "URL")]
     pub(crate) to: Option<String>,
     /// The secret with RESTIC_PASSWORD=… and the other credentials (default: cluster-backup)
@@ -348,10 +353,12 @@ pub(crate) struct StateBackupFlags {
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// The repository of `swarm backup --to`. Its images are loaded too, and this node begins paused
+    /// The repository of `swarm backup --to`. Its images are loaded too, and this node begins
+    /// paused
     #[arg(long, value_name = "URL", conflicts_with_all = ["key_file", "file"])]
     pub(crate) from: Option<String>,
-    /// File with the content of the repository's secret (default: RESTIC_PASSWORD and AWS_… of the environment)
+    /// File with the content of the repository's secret (default: RESTIC_PASSWORD and AWS_… of the
+    /// environment)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["key_file", "file"])]
     pub(crate) credentials: Option<PathBuf>,
     /// The snapshot in the repository (default: the newest)

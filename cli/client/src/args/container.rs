@@ -91,8 +91,8 @@ pub(crate) struct ContainerFlags {
     /// Mount a tmpfs directory: PATH[:OPTIONS]
     #[arg(long)]
     pub(crate) tmpfs: Vec<String>,
-    /// Connect to a network: bridge, host, none, container:NAME, NETWORK, or name=NETWORK with any of
-    /// alias, ip, ip6, mac-address, link-local-ip, driver-opt, gw-priority
+    /// Connect to a network: bridge, host, none, container:NAME, NETWORK, or name=NETWORK with any
+    /// of alias, ip, ip6, mac-address, link-local-ip, driver-opt, gw-priority
     #[arg(long = "network", visible_alias = "net", value_name = "NETWORK")]
     pub(crate) networks: Vec<String>,
     #[command(flatten)]

@@ -53,7 +53,8 @@ pub(crate) struct UpdateArgs {
     /// The longest wait before a reboot, an upgrade or a removal (at first 2m)
     #[arg(long, value_name = "DURATION", value_parser = seconds, group = "setting")]
     pub(crate) leave_timeout: Option<u64>,
-    /// The time that your load balancer needs to notice that a node has left or returned (at first 1m)
+    /// The time that your load balancer needs to notice that a node has left or returned (at first
+    /// 1m)
     #[arg(long, value_name = "DURATION", value_parser = seconds, group = "setting")]
     pub(crate) balancer_delay: Option<u64>,
 }
@@ -77,7 +78,8 @@ pub(crate) enum FloatingCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct FloatingArgs {
-    /// IPv4 or IPv6, without a prefix length. Without --hetzner or --hook, it is announced on the nodes' shared link
+    /// IPv4 or IPv6, without a prefix length. Without --hetzner or --hook, it is announced on the
+    /// nodes' shared link
     pub(crate) address: IpAddr,
     /// The network interface of that link (default: the one whose network contains the address)
     #[arg(long, value_name = "NAME", conflicts_with_all = ["hetzner", "hetzner_api", "hook", "hook_secret"])]

@@ -51,7 +51,8 @@ pub(crate) enum MachineCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct BinaryFlags {
-    /// Send this binary instead of the one of the client's version; repeat it for several architectures
+    /// Send this binary instead of the one of the client's version; repeat it for several
+    /// architectures
     #[arg(long = "binary", value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
 }
@@ -121,10 +122,12 @@ pub(crate) struct ReplaceArgs {
     /// Only say what data the node holds, and what would become of it
     #[arg(long)]
     pub(crate) plan: bool,
-    /// Confirm that the old machine is switched off or reinstalled, so that its volumes may go on from copies and backups
+    /// Confirm that the old machine is switched off or reinstalled, so that its volumes may go on
+    /// from copies and backups
     #[arg(long)]
     pub(crate) node_is_off: bool,
-    /// Replace the node even if some of its data does not come along, or if it is the only way in for visitors
+    /// Replace the node even if some of its data does not come along, or if it is the only way in
+    /// for visitors
     #[arg(short, long)]
     pub(crate) force: bool,
     /// Role of the new node (default: that of the old one)
@@ -146,7 +149,8 @@ pub(crate) struct RemoveArgs {
     /// Also delete all images, containers and volumes on the machines
     #[arg(long)]
     pub(crate) purge: bool,
-    /// Remove a node even if it holds volumes of services, is the only way in for visitors, or is the last one
+    /// Remove a node even if it holds volumes of services, is the only way in for visitors, or is
+    /// the last one
     #[arg(short, long)]
     pub(crate) force: bool,
     /// Names or IDs

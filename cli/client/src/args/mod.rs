@@ -1,7 +1,7 @@
 //! The command line: what can be typed. Meaning is given to it in `spec` and `commands`.
 //!
-//! Only the flags of the chosen command are built (`defer`). A doc comment on a struct of flags would then replace the
-//! description of its command, so these structs have plain comments.
+//! Only the flags of the chosen command are built (`defer`). A doc comment on a struct of flags
+//! would then replace the description of its command, so these structs have plain comments.
 #![expect(
     rustdoc::broken_intra_doc_links,
     reason = "doc comments are the help that users see, and brackets mean that a word may be left out"
@@ -62,7 +62,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Build and deploy the Compose file of this folder, as a stack
     Deploy {
-        /// Name of the stack (default: $COMPOSE_PROJECT_NAME, the file's name key, or the name of its folder)
+        /// Name of the stack (default: $COMPOSE_PROJECT_NAME, the file's name key, or the name of
+        /// its folder)
         #[arg(short, long, value_name = "STACK")]
         project_name: Option<String>,
         #[command(flatten)]

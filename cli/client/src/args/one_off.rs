@@ -33,12 +33,14 @@ pub(crate) struct OneOffArgs {
     /// task writes them), shared, read-only or none
     #[arg(long, value_name = "ACCESS")]
     pub(crate) volumes: Option<VolumeAccess>,
-    /// Remove the task when it ends. That always happens, but users of Compose are used to saying it
+    /// Remove the task when it ends. That always happens, but users of Compose are used to saying
+    /// it
     #[arg(long = "rm", hide = true)]
     _remove: bool,
     /// SERVICE, SERVICE.SLOT for the volumes of that replica, or SERVICE.NODE
     pub(crate) service: String,
-    /// Command and arguments (required; `service run-now` runs a scheduled job with its own command)
+    /// Command and arguments (required; `service run-now` runs a scheduled job with its own
+    /// command)
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub(crate) command: Vec<String>,
 }

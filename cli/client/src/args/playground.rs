@@ -43,7 +43,8 @@ pub enum PlaygroundCommand {
         /// Only start the hosts and their daemons, to form the cluster by hand
         #[arg(long)]
         no_cluster: bool,
-        /// Give each host a disk of its own, so that `kill` drops what it has not synced, as a power cut does
+        /// Give each host a disk of its own, so that `kill` drops what it has not synced, as a
+        /// power cut does
         #[arg(long)]
         disks: bool,
     },
@@ -57,7 +58,8 @@ pub enum PlaygroundCommand {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<OsString>,
     },
-    /// Kill a host and everything running on it with SIGKILL; after `up --disks` it loses what it has not synced
+    /// Kill a host and everything running on it with SIGKILL; after `up --disks` it loses what it
+    /// has not synced
     Kill {
         #[command(flatten)]
         place: PlaygroundDir,

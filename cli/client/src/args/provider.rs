@@ -30,7 +30,8 @@ pub(crate) struct AddArgs {
     /// people, or for CI jobs: github, gitlab or ci (any other system)
     #[arg(long = "type", value_name = "TYPE", default_value = "people")]
     pub(crate) kind: ProviderType,
-    /// The URL that its tokens name as their issuer (default for github and gitlab: that of github.com or gitlab.com)
+    /// The URL that its tokens name as their issuer (default for github and gitlab: that of
+    /// github.com or gitlab.com)
     #[arg(long, value_name = "URL")]
     pub(crate) issuer: Option<String>,
     /// The id under which the cluster is registered at a provider for people

@@ -27,8 +27,8 @@ pub(crate) struct SettingFlags {
     /// Weight of each task when containers compete for a node's CPUs (default 1024)
     #[arg(long)]
     pub(crate) cpu_shares: Option<u16>,
-    /// Fail an update that makes no progress for this long (default 10m, or 2m for opening a route's
-    /// port; 0 to disable)
+    /// Fail an update that makes no progress for this long (default 10m, or 2m for opening a
+    /// route's port; 0 to disable)
     #[arg(long, value_name = "DURATION")]
     pub(crate) update_deadline: Option<String>,
     /// Abort a canary, and roll an update back, when the new version fails requests that the old
@@ -39,8 +39,8 @@ pub(crate) struct SettingFlags {
     /// stable version (e.g. 10m; off to disable)
     #[arg(long, value_name = "DURATION")]
     pub(crate) promote_after: Option<String>,
-    /// Time a task gets to finish the requests of its routes before its stop signal (default 30s, or
-    /// 4s while no other task serves)
+    /// Time a task gets to finish the requests of its routes before its stop signal (default 30s,
+    /// or 4s while no other task serves)
     #[arg(long, value_name = "DURATION")]
     pub(crate) drain_timeout: Option<String>,
     /// What a node that loses contact with the managers does with the tasks: keep them (default),

@@ -184,7 +184,8 @@ pub(crate) struct DecisionArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct FileFlags {
-    /// A Compose file, or - for standard input; later files override earlier ones (default: $COMPOSE_FILE, or compose.yaml and its override)
+    /// A Compose file, or - for standard input; later files override earlier ones (default:
+    /// $COMPOSE_FILE, or compose.yaml and its override)
     #[arg(
         short,
         long,
@@ -231,7 +232,8 @@ pub(crate) struct DeployArgs {
     /// promote` or `stack abort`
     #[arg(long, value_name = "PERCENT", value_parser = super::service::percent, conflicts_with = "plan")]
     pub(crate) canary: Option<u8>,
-    /// Promote the canary after this long, such as 10m, if it has had enough requests and is no worse
+    /// Promote the canary after this long, such as 10m, if it has had enough requests and is no
+    /// worse
     #[arg(long, value_name = "DURATION", requires = "canary")]
     pub(crate) promote_after: Option<String>,
     /// Make a new stack a preview, which is removed with its volumes this long after its last
@@ -241,7 +243,8 @@ pub(crate) struct DeployArgs {
     /// Print the log of each build while it runs, and not only if it fails
     #[arg(long, conflicts_with = "quiet")]
     pub(crate) verbose: bool,
-    /// What the history, events and alerts say about this release (default: the subject of the commit)
+    /// What the history, events and alerts say about this release (default: the subject of the
+    /// commit)
     #[arg(short, long, value_name = "TEXT")]
     pub(crate) message: Option<String>,
     #[command(flatten)]

@@ -103,7 +103,8 @@ pub(crate) struct InviteArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct LoginArgs {
-    /// The link of an invitation, or the address that `user add` prints; `-` reads it from standard input
+    /// The link of an invitation, or the address that `user add` prints; `-` reads it from standard
+    /// input
     pub(crate) link: String,
     /// The name of the new context (default: the cluster's host name)
     #[arg(long, value_name = "CONTEXT")]

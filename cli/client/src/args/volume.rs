@@ -29,7 +29,8 @@ pub(crate) enum VolumeCommand {
     Ls {
         #[command(flatten)]
         list: ListArgs,
-        /// List the volumes of the whole cluster, with their nodes, backups and copies, and the data that is set aside
+        /// List the volumes of the whole cluster, with their nodes, backups and copies, and the
+        /// data that is set aside
         #[arg(long)]
         cluster: bool,
     },
@@ -77,13 +78,15 @@ pub(crate) enum VolumeCommand {
     Backup(Box<BackupArgs>),
     /// List the backups of a volume, or all in a repository
     Backups(BackupsArgs),
-    /// Bring a volume back from a backup, with the other volumes of its task; the present data is set aside
+    /// Bring a volume back from a backup, with the other volumes of its task; the present data is
+    /// set aside
     Restore(RestoreArgs),
     /// Get one file from a backup, without restoring the volume
     Fetch(FetchArgs),
     /// Rehearse a restore now: run the command of `backup --verify` on the newest backup
     Verify(VolumeArg),
-    /// Set a volume's snapshots, its standby copies on other nodes, its failover, and how its tasks use it
+    /// Set a volume's snapshots, its standby copies on other nodes, its failover, and how its tasks
+    /// use it
     Update(UpdateArgs),
     /// Go on with a standby copy, after the volume's node is lost
     Failover(ReplaceArgs),
@@ -120,7 +123,8 @@ pub(crate) struct PlaceFlags {
     /// Confirm that the volume's present node, which does not answer, is switched off
     #[arg(long)]
     pub(crate) node_is_off: bool,
-    /// Go on although the volumes of a task will not be of one instant, which may corrupt a database, or a disk has newer data
+    /// Go on although the volumes of a task will not be of one instant, which may corrupt a
+    /// database, or a disk has newer data
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -135,7 +139,8 @@ pub(crate) struct ReplaceArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
-    /// A local volume, such as data that was set aside, or the absolute path of a folder, which is copied (default: the local volume of the same name)
+    /// A local volume, such as data that was set aside, or the absolute path of a folder, which is
+    /// copied (default: the local volume of the same name)
     #[arg(long, value_name = "VOLUME|PATH")]
     pub(crate) from: Option<String>,
     /// The node that has the data (default: the one that has set it aside, or else the volume's)
@@ -144,7 +149,8 @@ pub(crate) struct AdoptArgs {
     /// Confirm that the volume's present node, which does not answer, is switched off
     #[arg(long)]
     pub(crate) node_is_off: bool,
-    /// Go on although the volumes of a task will not be of one instant, which may corrupt a database
+    /// Go on although the volumes of a task will not be of one instant, which may corrupt a
+    /// database
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
@@ -200,7 +206,8 @@ pub(crate) struct BackupFlags {
     /// Time between two checks of the repository; 0: never (default 168h, a week)
     #[arg(long, value_name = "DURATION")]
     pub(crate) check_every: Option<String>,
-    /// Warn of a backup below this size; 0: never (default auto: if it is empty, or has lost three quarters)
+    /// Warn of a backup below this size; 0: never (default auto: if it is empty, or has lost three
+    /// quarters)
     #[arg(long, value_name = "SIZE")]
     pub(crate) min_size: Option<String>,
     /// Longest time for which tasks are frozen; 0 reads the files as they are (default 10s)
@@ -212,7 +219,8 @@ pub(crate) struct BackupFlags {
     /// Shell command that runs in the task once the files have been read
     #[arg(long, value_name = "COMMAND")]
     pub(crate) after: Option<String>,
-    /// Shell command that proves a restored backup to be good. It runs on spare volumes, in the service's image, without a network
+    /// Shell command that proves a restored backup to be good. It runs on spare volumes, in the
+    /// service's image, without a network
     #[arg(long, value_name = "COMMAND")]
     pub(crate) verify: Option<String>,
     /// Time between two such rehearsals; 0: only on `volume verify` (default 24h)
@@ -250,7 +258,8 @@ pub(crate) struct BackupsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ChoiceFlags {
-    /// Take the last backup up to this time: 2026-03-01T14:00, or a span such as 2h (default: the last that the cluster knows)
+    /// Take the last backup up to this time: 2026-03-01T14:00, or a span such as 2h (default: the
+    /// last that the cluster knows)
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<String>,
     /// Take this backup, as `volume backups` lists it
@@ -294,7 +303,8 @@ pub(crate) struct RestoreArgs {
     /// Leave the other volumes of its task as they are; needs --force if there are any
     #[arg(long, conflicts_with_all = ["all", "new_name"])]
     pub(crate) only: bool,
-    /// Restore into a volume of this name, and leave the original as it is; one that a service uses needs --force
+    /// Restore into a volume of this name, and leave the original as it is; one that a service uses
+    /// needs --force
     #[arg(long = "as", value_name = "NAME")]
     pub(crate) new_name: Option<String>,
     /// Restore all volumes of the repository that the cluster lacks, or whose node is lost
@@ -327,19 +337,23 @@ pub(crate) struct CopyFlags {
     /// Time between two copies; a failover loses about this much (default 1m)
     #[arg(long, value_name = "DURATION")]
     pub(crate) copy_every: Option<String>,
-    /// Keep the volume on btrfs even without copies: backups then need no long pause, and moves no long stop
+    /// Keep the volume on btrfs even without copies: backups then need no long pause, and moves no
+    /// long stop
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) snapshots: Option<bool>,
-    /// Most data in the volume, such as 20g; needed where the data root is not btrfs, and takes 2.5 times as much disk there
+    /// Most data in the volume, such as 20g; needed where the data root is not btrfs, and takes 2.5
+    /// times as much disk there
     #[arg(long)]
     pub(crate) size: Option<String>,
     /// Most bytes per second that are sent to the copies, such as 50m; 0: no limit
     #[arg(long, value_name = "RATE")]
     pub(crate) bandwidth: Option<String>,
-    /// Fail over by itself to a copy of at most this age; tasks then stop without a quorum. 0: never
+    /// Fail over by itself to a copy of at most this age; tasks then stop without a quorum. 0:
+    /// never
     #[arg(long, value_name = "DURATION")]
     pub(crate) failover_within: Option<String>,
-    /// Its data need not be of one instant with the task's other volumes, as with dumps or a cache. Without copies of its own, it is empty after their failover
+    /// Its data need not be of one instant with the task's other volumes, as with dumps or a cache.
+    /// Without copies of its own, it is empty after their failover
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) apart: Option<bool>,
     /// Refuse a second task or container that would write it, as a database needs

@@ -109,7 +109,8 @@ pub(crate) async fn unlock_key(client: &Client, rotate: bool, quiet: bool) -> Re
             print("Successfully rotated manager unlock key.\n\n")?;
         }
     }
-    // The key is in force once the response ends. It is shown first, in case the daemon dies in between.
+    // The key is in force once the response ends. It is shown first, in case the daemon dies in
+    // between.
     let mut chunks = client.get(&["swarm", "unlockkey"]).chunks().await?;
     let mut received = Vec::new();
     let mut shown = false;

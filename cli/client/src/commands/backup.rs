@@ -129,7 +129,8 @@ fn show(state: &StateSummary) -> Result<()> {
     ))
 }
 
-/// No secret exists yet, so its content comes from a file, or from the variables that restic itself would read.
+/// No secret exists yet, so its content comes from a file, or from the variables that restic itself
+/// would read.
 fn read_credentials(file: Option<&Path>) -> Result<Sensitive> {
     if let Some(file) = file {
         return fs::read_to_string(file).map(Sensitive).map_err(CliError::file("read", file));

@@ -1,17 +1,19 @@
-//! How far a stream of log lines or events has been printed, so that another manager can go on with it.
+//! How far a stream of log lines or events has been printed, so that another manager can go on with
+//! it.
 
 use shoal_model::Timestamp;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// A stream is asked for again from this long before its newest line. That covers lines that were on their way, and
-/// nodes whose clocks differ.
+/// A stream is asked for again from this long before its newest line. That covers lines that were
+/// on their way, and nodes whose clocks differ.
 const OVERLAP: Duration = Duration::from_secs(120);
 
 /// The time of a source's newest line, and how many of its lines have that time.
 type Mark = (Timestamp, usize);
 
-/// A source is whatever sends its lines in the order of their times, such as one output of one task.
+/// A source is whatever sends its lines in the order of their times, such as one output of one
+/// task.
 #[derive(Default)]
 pub(super) struct Bookmark {
     /// When the stream was first asked for.
@@ -45,7 +47,8 @@ impl Bookmark {
         *tail = None;
     }
 
-    /// Whether a line has to be printed. If so, it counts as printed from now on. `time` is in RFC 3339.
+    /// Whether a line has to be printed. If so, it counts as printed from now on. `time` is in
+    /// RFC 3339.
     pub(super) fn is_new(&mut self, source: String, time: &str) -> bool {
         let Some(time) = Timestamp::from_rfc3339(time) else { return true };
         match self.repeated.get_mut(&source) {

@@ -116,7 +116,8 @@ async fn check_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result
     if result == Some(Aux::Checked { warnings: 0 }) { Ok(()) } else { Err(CliError::Exit(1)) }
 }
 
-/// Has the daemon find out whether a build would get its images. Of the files, only the Dockerfile is sent.
+/// Has the daemon find out whether a build would get its images. Of the files, only the Dockerfile
+/// is sent.
 pub(crate) async fn check_images(client: &Client, args: &BuildArgs) -> Result<()> {
     if is_remote(args) {
         return Ok(());
@@ -171,7 +172,8 @@ async fn build_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result
     Ok(Built { id, took_stdout })
 }
 
-/// Builds an image without printing anything, and returns its id. `hear` gets each message about the steps.
+/// Builds an image without printing anything, and returns its id. `hear` gets each message about
+/// the steps.
 pub(crate) async fn build_observed(
     client: &Client,
     args: &BuildArgs,

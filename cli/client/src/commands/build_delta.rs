@@ -1,4 +1,5 @@
-//! Sends the context of a build to a far daemon as its differences from the last one, which that daemon has kept.
+//! Sends the context of a build to a far daemon as its differences from the last one, which that
+//! daemon has kept.
 
 use super::build_parts::query;
 use crate::args::build::BuildArgs;
@@ -30,7 +31,8 @@ pub(super) struct KeptContext {
 }
 
 impl KeptContext {
-    /// `None` if the plain archive is to be sent: the daemon is on this machine, or it keeps no contexts.
+    /// `None` if the plain archive is to be sent: the daemon is on this machine, or it keeps no
+    /// contexts.
     pub(super) async fn ask(client: &Client, args: &BuildArgs, upload: Upload) -> Option<Self> {
         if client.dialer.is_local() {
             return None;
@@ -68,8 +70,8 @@ impl KeptContext {
     }
 }
 
-/// Runs a build with only the changes of its context. If the daemon's copy was replaced or pruned meanwhile, which it
-/// says before it builds anything, runs it again with everything.
+/// Runs a build with only the changes of its context. If the daemon's copy was replaced or pruned
+/// meanwhile, which it says before it builds anything, runs it again with everything.
 pub(super) async fn with_changes_first<T>(
     mut build: impl AsyncFnMut(Upload) -> Result<T>,
 ) -> Result<T> {
@@ -79,7 +81,8 @@ pub(super) async fn with_changes_first<T>(
     }
 }
 
-/// The builds of one directory share a name, unless a Dockerfile has its own rules about what is left out.
+/// The builds of one directory share a name, unless a Dockerfile has its own rules about what is
+/// left out.
 fn name(args: &BuildArgs) -> Option<String> {
     let dir = Path::new(&args.context).canonicalize().ok()?;
     let rules = args.file.as_ref().map(|file| Path::new(file).with_added_extension("dockerignore"));

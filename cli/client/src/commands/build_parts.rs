@@ -1,4 +1,5 @@
-//! A build whose platforms are built on several nodes, as the leader plans it. The daemon then combines the results.
+//! A build whose platforms are built on several nodes, as the leader plans it. The daemon then
+//! combines the results.
 
 use crate::args::build::BuildArgs;
 use crate::client::Client;

@@ -1,5 +1,5 @@
-//! The resources that `build` serves to the daemon while it runs: ssh agents, named contexts, caches, and `--output`
-//! targets.
+//! The resources that `build` serves to the daemon while it runs: ssh agents, named contexts,
+//! caches, and `--output` targets.
 
 use crate::archive::{self, extract::Extraction, pack::directory};
 use crate::args::build::BuildArgs;

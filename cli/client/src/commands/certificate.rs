@@ -145,8 +145,8 @@ async fn ls(client: &Client, style: &ListStyle<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The settings of DNS with the options applied. Nothing of one provider is carried over to another, so that no token
-/// goes to the other's URL.
+/// The settings of DNS with the options applied. Nothing of one provider is carried over to
+/// another, so that no token goes to the other's URL.
 fn changed_dns(current: DnsSettings, args: &ConfigArgs) -> DnsSettings {
     let providers = [
         (&args.dns_cloudflare, current.cloudflare.is_some()),

@@ -29,8 +29,8 @@ impl<T> Attempt<T> {
     }
 }
 
-/// Reads, changes and writes an object by `attempt`; again if it has changed between the two, as a node does that is
-/// just joining, or a service during an update.
+/// Reads, changes and writes an object by `attempt`; again if it has changed between the two, as a
+/// node does that is just joining, or a service during an update.
 pub(crate) async fn until_current<T>(
     mut attempt: impl AsyncFnMut() -> Result<Attempt<T>>,
 ) -> Result<T> {
@@ -40,7 +40,8 @@ pub(crate) async fn until_current<T>(
         tries += 1;
         match attempt().await? {
             Attempt::Done(done) => return Ok(done),
-            // A second refusal at the same version is not caused by a concurrent change, so retrying is useless.
+            // A second refusal at the same version is not caused by a concurrent change, so
+            // retrying is useless.
             Attempt::Refused { version, error } => {
                 if before == Some(version) || tries == CHANGES_MAX {
                     return Err(error);

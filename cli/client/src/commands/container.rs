@@ -58,7 +58,8 @@ pub(crate) async fn post_each(
     call_each(&names, if verb == "restart" { 1 } else { CALLS_AT_ONCE_MAX }, false, &call).await
 }
 
-/// Makes a call for each container, and prints the names of those that it worked for, in their order.
+/// Makes a call for each container, and prints the names of those that it worked for, in their
+/// order.
 async fn call_each(
     names: &[String],
     at_once: usize,
@@ -94,7 +95,8 @@ pub(crate) async fn wait(client: &Client, args: Names) -> Result<()> {
     .await
 }
 
-/// Returns once the daemon watches the container for `condition`. The inner future gives the exit code.
+/// Returns once the daemon watches the container for `condition`. The inner future gives the exit
+/// code.
 pub(crate) async fn exit_code(
     client: &Client,
     name: &str,

@@ -18,7 +18,8 @@ pub(crate) enum Goal {
     Rollback,
 }
 
-/// Waits until the service has converged, or the user does not want to wait any longer: the service goes on then.
+/// Waits until the service has converged, or the user does not want to wait any longer: the service
+/// goes on then.
 pub(crate) async fn wait(client: &Client, service: &str, goal: Goal, quiet: bool) -> Result<()> {
     let command = format!("svc ps {service}");
     match until_interrupted(wait_on(client, service, goal, quiet), &command).await {
@@ -28,7 +29,8 @@ pub(crate) async fn wait(client: &Client, service: &str, goal: Goal, quiet: bool
     }
 }
 
-/// Ctrl-C only ends the waiting, with [`INTERRUPTED`], because the outcome is open. `command` shows the user how the work goes on.
+/// Ctrl-C only ends the waiting, with [`INTERRUPTED`], because the outcome is open. `command` shows
+/// the user how the work goes on.
 pub(super) async fn until_interrupted(
     waiting: impl Future<Output = Result<()>>,
     command: &str,
@@ -91,7 +93,8 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
     Ok(())
 }
 
-/// Why the service will not reach its goal, what runs now, and the next step. `None` while it still may.
+/// Why the service will not reach its goal, what runs now, and the next step. `None` while it still
+/// may.
 fn failure(service: &str, goal: Goal, progress: &Progress) -> Option<String> {
     let rolled_back = progress.rolled_back.as_ref().filter(|_| goal == Goal::NewSpec);
     let reason = &progress.reason;

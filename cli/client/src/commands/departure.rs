@@ -18,7 +18,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(40);
 /// How long a node that should be back may show as failed or leaving.
 const RETURN_MAX: Duration = Duration::from_secs(60);
 
-/// Takes a node out of service, waits until it may stop, and returns why it may. `say` gets what the user should read meanwhile.
+/// Takes a node out of service, waits until it may stop, and returns why it may. `say` gets what
+/// the user should read meanwhile.
 pub(crate) async fn leave(
     client: &Client,
     node: &str,
@@ -73,7 +74,8 @@ pub(crate) async fn follow_return(
     .await
 }
 
-/// A cluster that still has nodes of 0.1.0 keeps no set of nodes in service, so there is nothing to wait for.
+/// A cluster that still has nodes of 0.1.0 keeps no set of nodes in service, so there is nothing to
+/// wait for.
 pub(crate) fn unless_too_old(outcome: Result<()>) -> Result<()> {
     outcome.or_else(|error| if is_too_old(&error) { Ok(()) } else { Err(error) })
 }

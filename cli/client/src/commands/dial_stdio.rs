@@ -12,7 +12,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 /// Each read of standard input is handed to another thread, so few and large ones are faster.
 const INPUT_BUFFER_BYTES: usize = 256 << 10;
 
-/// Carries many connections if the client asks for that, and otherwise one. It fails at once if the daemon is down.
+/// Carries many connections if the client asks for that, and otherwise one. It fails at once if the
+/// daemon is down.
 pub(super) async fn dial_stdio(dialer: &Arc<Dialer>) -> Result<()> {
     let mut daemon = dialer.connect().await?;
     let mut input = BufReader::with_capacity(INPUT_BUFFER_BYTES, tokio::io::stdin());
@@ -45,7 +46,8 @@ async fn carry_one(mut input: impl AsyncRead + Unpin, daemon: Box<dyn Stream>) -
         // The daemon may answer without reading all of the request.
         drop(tokio::io::copy(&mut input, &mut to_daemon).await);
         drop(to_daemon.shutdown().await);
-        // A silent stream has no write that would fail, so it would stay open after its client has gone.
+        // A silent stream has no write that would fail, so it would stay open after its client has
+        // gone.
         drop(shoal_spawn::spawn_blocking(wait_until_output_has_no_reader).await);
     };
     let mut output = tokio::io::stdout();

@@ -36,7 +36,8 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
     }
 }
 
-/// Sends a command to the machine or to the cluster, and keeps what the context knows of the managers true.
+/// Sends a command to the machine or to the cluster, and keeps what the context knows of the
+/// managers true.
 async fn in_scope(machine: &Client, command: Command) -> Result<()> {
     let scope = Scope::of(&command);
     let client = match scope {

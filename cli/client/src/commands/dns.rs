@@ -106,7 +106,8 @@ fn is_among(name: &DnsName, names: &[String]) -> bool {
     names.iter().any(|given| given.trim_end_matches('.').eq_ignore_ascii_case(&name.name))
 }
 
-/// The records, once none of the `awaited` names is pending, or the leader makes no progress with them.
+/// The records, once none of the `awaited` names is pending, or the leader makes no progress with
+/// them.
 async fn settled(client: &Client, awaited: impl Fn(&DnsName) -> bool) -> Result<DnsRecords> {
     let mut fewest = usize::MAX;
     let mut deadline = Instant::now();

@@ -94,7 +94,8 @@ async fn local(client: &Client, query: EventsQuery, format: Option<&Format>) -> 
     Ok(())
 }
 
-/// Templates that were written for Docker's events work on this form. Author and node become attributes.
+/// Templates that were written for Docker's events work on this form. Author and node become
+/// attributes.
 fn as_dockers(event: v1::Event) -> Event {
     let time = Timestamp::from_rfc3339(&event.time);
     let mut attributes = event.attributes;

@@ -28,7 +28,8 @@ pub(super) struct Paragraph {
     pub(super) text: String,
 }
 
-/// Each advice stands only once: in the `summary` if that has it, and otherwise in the first paragraph that it is for.
+/// Each advice stands only once: in the `summary` if that has it, and otherwise in the first
+/// paragraph that it is for.
 pub(super) fn paragraphs(summary: &str, tasks: &[TaskExplanation]) -> Vec<Paragraph> {
     let mut groups: Vec<(String, &str, Vec<&str>)> = Vec::new();
     for task in tasks {
@@ -56,7 +57,8 @@ pub(super) fn harmless(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && letter != '\n', " ")
 }
 
-/// The task's state and reason, and a line for each node that refuses it, unless that would only repeat the reason.
+/// The task's state and reason, and a line for each node that refuses it, unless that would only
+/// repeat the reason.
 fn task_text(task: &TaskExplanation) -> String {
     let mut text = format!("({}): {}\n", task.state, task.reason);
     for node in &task.nodes {

@@ -28,7 +28,8 @@ const COLUMNS: &[Column] = &[
 ];
 
 const POLL_PERIOD: Duration = Duration::from_millis(200);
-/// A problem ends the wait for a new address once it has lasted this long. By then a provider was asked twice.
+/// A problem ends the wait for a new address once it has lasted this long. By then a provider was
+/// asked twice.
 const PROBLEM_WAIT: Duration = Duration::from_secs(5);
 /// That is longer than any one call of a provider.
 const ADD_WAIT_MAX: Duration = Duration::from_secs(120);

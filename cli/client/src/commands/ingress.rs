@@ -70,7 +70,8 @@ async fn confirm(client: &Client, node: &str, addresses: Vec<String>) -> Result<
     print(&format!("{node}\n"))
 }
 
-/// Succeeds only if no visitor comes any more, so that `shoal ingress leave NODE && poweroff` is safe.
+/// Succeeds only if no visitor comes any more, so that `shoal ingress leave NODE && poweroff` is
+/// safe.
 async fn leave(client: &Client, node: &str, seconds: u64) -> Result<()> {
     let say = |text: &str| eprintln!("{node}: {text}");
     let id = client.get(&["nodes", node]).json::<Node>().await?.id;

@@ -48,7 +48,8 @@ async fn first(
             "image" => client.get(&["images", name, "json"]),
             _ => client.get(&[&format!("{tried}s"), name]),
         };
-        // The JSON is kept as the daemon wrote it, because a type would drop the fields that it lacks.
+        // The JSON is kept as the daemon wrote it, because a type would drop the fields that it
+        // lacks.
         match call.json().await {
             Err(error) if kind.is_none() && error.is_not_found() => {}
             // The objects of a cluster are out of this daemon's reach.

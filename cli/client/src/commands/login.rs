@@ -101,7 +101,8 @@ pub(super) fn stranger(link: &Link) -> Result<Client> {
     Ok(Client::untrusted(Dialer::new(&endpoint(link, access))?))
 }
 
-/// The name for a login's context. It may take the place of a session, or of a certificate that no longer works.
+/// The name for a login's context. It may take the place of a session, or of a certificate that no
+/// longer works.
 pub(super) async fn context_name(link: &Link, wanted: Option<&str>) -> Result<String> {
     let host = link.authority.rsplit_once(':').map_or("", |(host, _)| host);
     let usual = || host.replace(':', "-").trim_matches(['[', ']', '-']).to_owned();
@@ -130,7 +131,8 @@ pub(super) fn endpoint(link: &Link, access: PortAccess) -> Endpoint {
     Endpoint { host: format!("tcp://{}", link.authority), tls: None, port: Some(access) }
 }
 
-/// Stores a login as the current context. Its first request fetches the root for Docker's client, and the other managers.
+/// Stores a login as the current context. Its first request fetches the root for Docker's client,
+/// and the other managers.
 pub(super) async fn save(mut context: Context, name: &str) -> Result<()> {
     context.meta["Metadata"]["Description"] = "A login, made by `shoal user login`".into();
     context::remove(name)?;

@@ -88,7 +88,8 @@ const CALLS_AT_ONCE_MAX: usize = 32;
 
 /// Writes to standard output; a reader that went away ends the command quietly.
 ///
-/// The text may quote what another user has written, so a terminal gets its control characters in a visible form.
+/// The text may quote what another user has written, so a terminal gets its control characters in a
+/// visible form.
 pub fn print(text: &str) -> Result<()> {
     if std::io::stdout().is_terminal() { draw(&for_terminal(text)) } else { draw(text) }
 }
@@ -173,7 +174,8 @@ async fn describe_each<T: serde::de::DeserializeOwned>(
     .await
 }
 
-/// The style of a list whose default format is the user's `setting`, and whose rows have their names in `id`.
+/// The style of a list whose default format is the user's `setting`, and whose rows have their
+/// names in `id`.
 fn style<'a>(args: &'a ListArgs, setting: &str, id: &'static str) -> ListStyle<'a> {
     let usual = || config::setting(setting).as_str().filter(|_| !args.quiet);
     ListStyle { format: args.format.as_deref().or_else(usual), quiet: args.quiet.then_some(id) }

@@ -24,7 +24,8 @@ const COLUMNS: &[Column] = &[
     ("STATE", "State"),
 ];
 
-/// Keys of a WireGuard session are refused after this long: without a newer handshake nothing passes.
+/// Keys of a WireGuard session are refused after this long: without a newer handshake nothing
+/// passes.
 const HANDSHAKE_AGE_MAX_MS: u64 = 180_000;
 
 /// Exit code when a way is bad.

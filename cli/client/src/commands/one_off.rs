@@ -1,4 +1,5 @@
-//! `svc run`: has the leader make a one-off task, and then starts its container through a tunnel to its node.
+//! `svc run`: has the leader make a one-off task, and then starts its container through a tunnel to
+//! its node.
 
 use crate::args::one_off::OneOffArgs;
 use crate::client::Client;
@@ -38,7 +39,8 @@ async fn run_task(client: &Client, args: &OneOffArgs) -> Result<()> {
         }
         Err(error) => Err(error),
     };
-    // The next command of a script may need the task's volumes. No failure here changes what this command has done.
+    // The next command of a script may need the task's volumes. No failure here changes what this
+    // command has done.
     let removal = until_interrupted(remove(client, &id, outcome.as_ref().err()));
     drop(timeout(REMOVAL_WAIT_MAX, removal).await);
     ended(outcome?)
@@ -94,7 +96,8 @@ async fn container(client: &Client, id: &str, service: &str) -> Result<String> {
     wait_until(Changes::every(LOOK_PERIOD), look).await
 }
 
-/// Returns when the task is gone. Without a `failure` it goes by itself, once its exit code is in the events.
+/// Returns when the task is gone. Without a `failure` it goes by itself, once its exit code is in
+/// the events.
 async fn remove(client: &Client, id: &str, failure: Option<&CliError>) -> Result<()> {
     if failure.is_some() {
         client.v1(&REMOVE_ONE_OFF, &[id]).send().await?;

@@ -1,5 +1,5 @@
-//! Has the daemon pin the image of a service to the one that the cluster or a registry has under the name now, so that
-//! all tasks run the same image.
+//! Has the daemon pin the image of a service to the one that the cluster or a registry has under
+//! the name now, so that all tasks run the same image.
 
 use crate::client::{AuthConfig, Client};
 use crate::error::{CliError, Result};
@@ -40,7 +40,8 @@ impl Pin {
     }
 }
 
-/// A daemon of 0.1.0 has only Docker's route. It does not say which failures are harmless, so each one is an error.
+/// A daemon of 0.1.0 has only Docker's route. It does not say which failures are harmless, so each
+/// one is an error.
 async fn ask_old_daemon(
     client: &Client,
     image: &str,

@@ -82,8 +82,8 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
     if printed.is_empty() { print(LEVEL) } else { Ok(()) }
 }
 
-/// Fails unless the `services` of the request are level. The leader also ends a request for an update, and when nodes or
-/// tasks are not stable.
+/// Fails unless the `services` of the request are level. The leader also ends a request for an
+/// update, and when nodes or tasks are not stable.
 async fn confirm_level(
     client: &Client,
     request: &RebalanceRequest,

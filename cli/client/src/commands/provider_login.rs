@@ -1,4 +1,5 @@
-//! Gets a session through a provider of OpenID Connect: for a person by the device flow, and for a CI job by its token.
+//! Gets a session through a provider of OpenID Connect: for a person by the device flow, and for a
+//! CI job by its token.
 
 use crate::args::user::ProviderLoginArgs;
 use crate::client::Client;
@@ -34,8 +35,8 @@ pub(super) async fn session(
     if !args.ci {
         return on_device(client, args).await;
     }
-    // The audience comes from the pin that the connection is held to. If a cluster could choose it, it could ask for a
-    // token that is good at another one.
+    // The audience comes from the pin that the connection is held to. If a cluster could choose it,
+    // it could ask for a token that is good at another one.
     let pin = link.pin.as_deref().ok_or_else(|| {
         CliError::refused("a job needs the whole address, as `shoal user add` prints it")
     })?;

@@ -1,4 +1,5 @@
-//! `svc exec`, `svc cp` and `svc port-forward`: the commands for containers, through a tunnel to a task's node.
+//! `svc exec`, `svc cp` and `svc port-forward`: the commands for containers, through a tunnel to a
+//! task's node.
 
 use crate::args::container::{CpArgs, ExecArgs};
 use crate::args::service::PortForwardArgs;
@@ -15,7 +16,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 /// Wait after a failure to accept a connection, for example without descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
-/// How long a command that has lost its task asks for the reason, and how long it waits for that in all.
+/// How long a command that has lost its task asks for the reason, and how long it waits for that in
+/// all.
 const REASON_RETRY_MAX: Duration = Duration::from_secs(2);
 const REASON_WAIT_MAX: Duration = Duration::from_secs(4);
 
@@ -31,8 +33,9 @@ pub(crate) async fn cp(client: &Client, args: CpArgs) -> Result<()> {
     with_reason_of_cut(&inside, copy::cp_with(&inside, &container, &args).await).await
 }
 
-/// The access port cuts a connection without a word when its login or its role ends, or can't be checked any more. So
-/// this asks again after a lost connection, and returns the refusal in place of the error. `inside` is a task's client.
+/// The access port cuts a connection without a word when its login or its role ends, or can't be
+/// checked any more. So this asks again after a lost connection, and returns the refusal in place
+/// of the error. `inside` is a task's client.
 pub(super) async fn with_reason_of_cut<T>(inside: &Client, outcome: Result<T>) -> Result<T> {
     if !matches!(outcome, Err(CliError::Protocol(_))) || !inside.dialer.is_access_port() {
         return outcome;
@@ -108,7 +111,8 @@ async fn forward(client: Client, task: String, port: u16, mut stream: TcpStream)
     };
     if let Err(error) = relayed.await {
         error.report();
-        // A reset, so that the program does not take a part for the whole. It fails if the program is gone.
+        // A reset, so that the program does not take a part for the whole. It fails if the program
+        // is gone.
         drop(stream.set_zero_linger());
     }
 }

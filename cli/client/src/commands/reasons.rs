@@ -1,4 +1,5 @@
-//! Explains why a command is still waiting for a service, and shows the last output of its failing tasks.
+//! Explains why a command is still waiting for a service, and shows the last output of its failing
+//! tasks.
 
 use crate::client::Client;
 use crate::commands::explain::{self, Explanation, Paragraph, harmless};
@@ -14,7 +15,8 @@ use std::time::{Duration, Instant};
 
 /// A service that converges sooner is never explained.
 const FIRST_QUESTION_AFTER: Duration = Duration::from_secs(2);
-/// How long a service of a stack may wait without a word while none of its tasks has trouble, as for its monitor window.
+/// How long a service of a stack may wait without a word while none of its tasks has trouble, as
+/// for its monitor window.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Time between two questions for the reasons. A reason is shown once two answers in a row have it.
 const QUESTION_PERIOD: Duration = Duration::from_secs(1);
@@ -60,8 +62,8 @@ impl Reasons {
         Self { patient_until: Instant::now() + PATIENCE, ..Self::new() }
     }
 
-    /// The lines to print after a look at the service's progress; empty if nothing is new. A question that fails is
-    /// asked again later.
+    /// The lines to print after a look at the service's progress; empty if nothing is new. A
+    /// question that fails is asked again later.
     pub(super) async fn news(
         &mut self,
         client: &Client,
@@ -97,7 +99,8 @@ impl Reasons {
         news
     }
 
-    /// The latest failure if it came since the last look, or before the first look but after the user's change.
+    /// The latest failure if it came since the last look, or before the first look but after the
+    /// user's change.
     fn new_failure<'a>(&mut self, progress: &'a Progress) -> Option<&'a TaskFailure> {
         let has_looked = std::mem::replace(&mut self.has_looked, true);
         let failure = progress.last_failure.as_ref()?;

@@ -36,8 +36,9 @@ impl ConfigFile {
         own.or_else(|| self.content.get("credsStore"))?.as_str().filter(|name| !name.is_empty())
     }
 
-    /// Chooses the keychain of macOS if its helper is in `path`, as Docker's client does. Settings that already say
-    /// where credentials are stay as they are, since the keychain would hide those.
+    /// Chooses the keychain of macOS if its helper is in `path`, as Docker's client does. Settings
+    /// that already say where credentials are stay as they are, since the keychain would hide
+    /// those.
     fn prefer_keychain(&mut self, path: &OsStr) {
         let is_used = |key: &str| {
             self.content.get(key).is_some_and(|value| *value != json!({}) && *value != json!(""))
@@ -97,7 +98,8 @@ impl ConfigFile {
     }
 }
 
-/// Runs `docker-credential-NAME`, a program that the user has named. `None`: it does not know the registry.
+/// Runs `docker-credential-NAME`, a program that the user has named. `None`: it does not know the
+/// registry.
 fn run_helper(name: &str, action: &str, input: &str) -> Result<Option<String>> {
     let program = format!("docker-credential-{name}");
     let failed = || CliError::io(format!("run `{program} {action}`"));

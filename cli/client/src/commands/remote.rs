@@ -1,4 +1,5 @@
-//! `shoal registry`: queries a registry's contents. The daemon makes the requests, with its own CAs and proxies.
+//! `shoal registry`: queries a registry's contents. The daemon makes the requests, with its own CAs
+//! and proxies.
 
 use crate::args::image::RegistryCommand;
 use crate::client::Client;

@@ -24,7 +24,8 @@ use tokio_util::io::ReaderStream;
 /// Exit code when the daemon could not run the container, as docker's.
 const EXIT_DAEMON: u8 = 125;
 
-/// Time between the end of a terminal's output and the exit of its container, unless the user detached.
+/// Time between the end of a terminal's output and the exit of its container, unless the user
+/// detached.
 const EXIT_AFTER_OUTPUT_MAX: Duration = Duration::from_millis(300);
 
 /// Most output read at once: the capacity of a pipe.
@@ -209,8 +210,8 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
     let Attach { stdin, stdout, stderr } = attach;
     let options = [("stream", true), ("stdin", stdin), ("stdout", stdout), ("stderr", stderr)];
     let keys = [("detachKeys", detach_keys(session.detach_keys.as_deref()))];
-    // Attached before the start, so that the first line is not lost; waited for before the start, so that a
-    // container that ends at once is not missed.
+    // Attached before the start, so that the first line is not lost; waited for before the start,
+    // so that a container that ends at once is not missed.
     let streams =
         client.post(&["containers", id, "attach"]).query(&options).query(&keys).upgrade().await?;
     let condition = match session {
@@ -219,8 +220,8 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
         _ => "not-running",
     };
     let waiting = shoal_spawn::spawn(container::exit_code(client, id, condition).await?);
-    // Only a terminal that is typed at can be raw; else Ctrl-C stays a signal, which is passed on. Caught before the
-    // start: a signal may arrive as soon as the program prints its first output.
+    // Only a terminal that is typed at can be raw; else Ctrl-C stays a signal, which is passed on.
+    // Caught before the start: a signal may arrive as soon as the program prints its first output.
     let typed_at = session.tty && attach.stdin;
     let caught = (session.sig_proxy && !typed_at).then(catch_signals).transpose()?;
     if session.start {
@@ -248,7 +249,8 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
     exit_or_detach(client, id, waiting, detachable).await
 }
 
-/// After the output has ended: the container's exit code, unless it runs on because the user typed the detach keys.
+/// After the output has ended: the container's exit code, unless it runs on because the user typed
+/// the detach keys.
 async fn exit_or_detach(
     client: &Client,
     id: &str,

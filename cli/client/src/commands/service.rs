@@ -337,7 +337,8 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         with_auth: args.flags.with_registry_auth,
         canary: args.canary,
     };
-    // Do the slow work before reading the service, which must not change between the read and the update.
+    // Do the slow work before reading the service, which must not change between the read and the
+    // update.
     let ids = network_ids(client, &args).await?;
     let secrets = secret::resolve(client, SecretKind::Secret, &args.secret_add).await?;
     let configs = secret::resolve(client, SecretKind::Config, &args.config_add).await?;

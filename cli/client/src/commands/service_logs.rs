@@ -151,7 +151,8 @@ fn place(line: &LogLine) -> String {
     if line.slot == 0 { line.node_id.clone() } else { line.slot.to_string() }
 }
 
-/// What the log options have asked for. As in Docker, a raw line has its origin before that, and all is escaped.
+/// What the log options have asked for. As in Docker, a raw line has its origin before that, and
+/// all is escaped.
 fn details(line: &LogLine, is_raw: bool, service_id: &str) -> String {
     let own = line.attributes.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     if !is_raw {

@@ -41,8 +41,8 @@ pub(super) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
     print(&format!("{name}: digest: {}\n", answer.digest))
 }
 
-/// Waits until the images of a service that no registry has are on two nodes. If that does not happen, it warns and
-/// returns: the service itself runs well.
+/// Waits until the images of a service that no registry has are on two nodes. If that does not
+/// happen, it warns and returns: the service itself runs well.
 pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: bool) {
     let mut wait = CopyWait::new(quiet);
     let ended = wait_until(Changes::every(COPY_POLL), async || {
@@ -76,7 +76,8 @@ impl CopyWait {
         Self { began: Instant::now(), active: Instant::now(), is_announced: quiet }
     }
 
-    /// Whether the wait ends with this answer. If it ends without a copy, this calls `make_room` and prints a warning.
+    /// Whether the wait ends with this answer. If it ends without a copy, this calls `make_room`
+    /// and prints a warning.
     pub(super) fn is_over(
         &mut self,
         service: &str,

@@ -64,7 +64,8 @@ fn screen(status: &Status, shown_max: usize, now: Timestamp) -> String {
     harmless(&text)
 }
 
-/// The lines above the conditions. They begin with the problems, so that they never look well above one.
+/// The lines above the conditions. They begin with the problems, so that they never look well above
+/// one.
 fn summary(status: &Status) -> String {
     let node = &status.node;
     let containers = ("Containers", format!("{} running", of(&status.containers)));
@@ -104,7 +105,8 @@ fn problems(conditions: &[Condition]) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-/// A service can have all its replicas and still fail its visitors, so `complete` is said only if nothing speaks against it.
+/// A service can have all its replicas and still fail its visitors, so `complete` is said only if
+/// nothing speaks against it.
 fn services(status: &Status) -> String {
     let replicas = of(&status.replicas);
     let grave = || status.conditions.iter().filter(|it| it.severity > Severity::Notice);

@@ -39,7 +39,8 @@ pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<
     }
 }
 
-/// Templates see an answer as the daemon sent it, with fields that this client does not know. Our own texts use its type.
+/// Templates see an answer as the daemon sent it, with fields that this client does not know. Our
+/// own texts use its type.
 fn typed<T: DeserializeOwned>(answer: &Value) -> Result<T> {
     Ok(shoal_wire::go::decode(answer.clone()).map_err(protocol)?.value)
 }

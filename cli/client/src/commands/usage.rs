@@ -14,7 +14,8 @@ use std::time::SystemTime;
 
 /// The width of a chart in characters.
 pub(super) const CHART_POINTS: u32 = 20;
-/// A table asks for many steps for each character, so that its peaks and its end are sharper than its charts.
+/// A table asks for many steps for each character, so that its peaks and its end are sharper than
+/// its charts.
 pub(super) const STEPS: u32 = CHART_POINTS * 18;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const DAY_S: u32 = 24 * 3_600;

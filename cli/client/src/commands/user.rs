@@ -120,7 +120,8 @@ fn warn_of_what_stays(admin: &str) {
     );
 }
 
-/// The stacks whose deployment by `author` has not ended. A failure is left to the request that follows.
+/// The stacks whose deployment by `author` has not ended. A failure is left to the request that
+/// follows.
 async fn stacks_being_deployed(client: &Client, author: &str) -> Vec<String> {
     let stacks = client.v1(&STACKS, &[]).send().await.unwrap_or_default();
     let unfinished = stacks.into_iter().filter(|stack| {
@@ -180,7 +181,8 @@ async fn add(client: &Client, args: AddUserArgs) -> Result<()> {
     print(&format!("{}\n", added.address))
 }
 
-/// A claim that is given twice is refused, because dropping one would let in more than was asked for.
+/// A claim that is given twice is refused, because dropping one would let in more than was asked
+/// for.
 fn claims(subject: Option<&str>, pairs: &[String]) -> Result<BTreeMap<String, String>> {
     let mut claims = BTreeMap::from_iter(subject.map(|text| (SUBJECT.to_owned(), text.to_owned())));
     for pair in pairs {
@@ -229,7 +231,8 @@ fn style<'a>(args: &'a TableArgs, id: &'static str) -> ListStyle<'a> {
     ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some(id) }
 }
 
-/// For a cluster that has gone back to an earlier state, in which somebody may have access who had lost it.
+/// For a cluster that has gone back to an earlier state, in which somebody may have access who had
+/// lost it.
 pub(super) async fn warn_of_old_logins(client: &Client) {
     let mut names = Vec::new();
     for list in [&USERS, &TOKENS] {

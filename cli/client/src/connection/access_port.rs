@@ -1,6 +1,7 @@
 //! TLS towards a cluster's access port, and the token that requests carry there.
 //!
-//! *Invariant:* a token or a certificate is shown only to a server whose chain ends in the pinned root.
+//! *Invariant:* a token or a certificate is shown only to a server whose chain ends in the pinned
+//! root.
 
 use super::tls::{self, TlsFiles};
 use crate::error::{CliError, Result};
@@ -70,7 +71,8 @@ fn malformed() -> CliError {
     ))
 }
 
-/// Trusts the last certificate of the server's chain if its SHA-256 is the pin, and verifies the first one with it.
+/// Trusts the last certificate of the server's chain if its SHA-256 is the pin, and verifies the
+/// first one with it.
 #[derive(Debug)]
 struct PinnedRoot {
     pin: String,

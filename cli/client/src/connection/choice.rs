@@ -1,7 +1,8 @@
 //! The context that `context use` has chosen.
 //!
-//! `shoal` keeps a choice of its own, so that `docker compose up` on the user's computer never goes to a cluster by
-//! surprise. Until it has one, it follows Docker's. Under the name `docker` only Docker's counts.
+//! `shoal` keeps a choice of its own, so that `docker compose up` on the user's computer never goes
+//! to a cluster by surprise. Until it has one, it follows Docker's. Under the name `docker` only
+//! Docker's counts.
 
 use super::config::{self, ConfigFile};
 use super::context::DEFAULT;
@@ -39,7 +40,8 @@ pub(crate) fn withdraw(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// A file of its own, because Docker's client drops the keys that it does not know from `config.json`.
+/// A file of its own, because Docker's client drops the keys that it does not know from
+/// `config.json`.
 fn own_file() -> PathBuf {
     config::dir().join("shoal-context")
 }

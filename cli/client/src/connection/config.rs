@@ -17,7 +17,8 @@ pub(crate) fn choose_dir(given: Option<&Path>) -> &'static Path {
     static DIR: OnceLock<PathBuf> = OnceLock::new();
     DIR.get_or_init(|| {
         let named = given.map(PathBuf::from).or(variable("DOCKER_CONFIG").map(PathBuf::from));
-        // Never the working directory: its files may be a stranger's, and settings name programs to run.
+        // Never the working directory: its files may be a stranger's, and settings name programs to
+        // run.
         let home = || PathBuf::from(variable("HOME").unwrap_or_else(|| "/".to_owned()));
         named.unwrap_or_else(|| home().join(".docker"))
     })

@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf};
 /// The context that is not stored: flags and environment make it.
 pub(crate) const DEFAULT: &str = "default";
 
-/// The key in `Metadata` under which a login has the pin of its access port. Docker's client keeps it.
+/// The key in `Metadata` under which a login has the pin of its access port. Docker's client keeps
+/// it.
 const PIN_KEY: &str = "ShoalPin";
 
 pub(crate) struct Context {
@@ -23,7 +24,8 @@ pub(crate) struct Context {
     pub(crate) meta: Value,
     /// The content of those of [`tls::FILES`] that it has.
     pub(crate) files: BTreeMap<&'static str, Vec<u8>>,
-    /// A login's token. It is a file beside `meta.json`, because Docker's client warns of unknown files among the others.
+    /// A login's token. It is a file beside `meta.json`, because Docker's client warns of unknown
+    /// files among the others.
     token: Option<String>,
 }
 

@@ -1,7 +1,8 @@
-//! The handle to one daemon: on a unix socket, by TCP with or without TLS, at an access port, or through `ssh`.
+//! The handle to one daemon: on a unix socket, by TCP with or without TLS, at an access port, or
+//! through `ssh`.
 //!
-//! *Invariants:* a request that fails with [`CliError::Connect`], [`CliError::WrongServer`] or [`CliError::Denied`] has not
-//! reached the daemon.
+//! *Invariants:* a request that fails with [`CliError::Connect`], [`CliError::WrongServer`] or
+//! [`CliError::Denied`] has not reached the daemon.
 //! No request is sent with a [`Limit`] that the daemon has not confirmed on that same connection.
 
 use super::access_port::{PortAccess, TOKEN_VARIABLE};
@@ -52,8 +53,9 @@ impl Endpoint {
 
 /// An endpoint that was understood. Nothing is opened until it is used.
 ///
-/// Keep it for as long as the machine may be needed: it holds the ssh session that all requests share, and spaces out
-/// the attempts to log in. A login whose request is given up goes on, and serves a later one.
+/// Keep it for as long as the machine may be needed: it holds the ssh session that all requests
+/// share, and spaces out the attempts to log in. A login whose request is given up goes on, and
+/// serves a later one.
 pub(crate) struct Dialer {
     pub(crate) host: String,
     way: Transport,
@@ -127,7 +129,8 @@ impl Dialer {
                     name: if name.is_empty() { "localhost" } else { name }.to_owned(),
                     port: port.unwrap_or(if tls.is_some() { 2376 } else { 2375 }),
                     tls: tls.map(|mut config| {
-                        // Proxies with OpenSSL often fail to resume a session that has a client certificate.
+                        // Proxies with OpenSSL often fail to resume a session that has a client
+                        // certificate.
                         config.resumption = rustls::client::Resumption::disabled();
                         Arc::new(config).into()
                     }),
@@ -200,17 +203,18 @@ impl Dialer {
         matches!(self.way, Transport::Tcp { .. } | Transport::Port { .. })
     }
 
-    /// If the daemon is reached through `ssh`: the command that runs its machine's client with these shell `words`.
+    /// If the daemon is reached through `ssh`: the command that runs its machine's client with
+    /// these shell `words`.
     pub(crate) fn remote_shoal(&self, words: &str) -> Option<Command> {
         let Transport::Ssh { relay, client: Some(client) } = &self.way else { return None };
         Some(relay.remote.login.command(&format!("{client} {words}")))
     }
 
-    /// Sends a request, and waits for the head of its answer without a deadline: `stop -t -1` or a large `cp` is
-    /// answered when it is done. With a `limit`, the daemon allows only that much.
+    /// Sends a request, and waits for the head of its answer without a deadline: `stop -t -1` or a
+    /// large `cp` is answered when it is done. With a `limit`, the daemon allows only that much.
     ///
-    /// After an error other than [`CliError::Connect`], [`CliError::WrongServer`] and [`CliError::Denied`], the daemon
-    /// may have carried it out.
+    /// After an error other than [`CliError::Connect`], [`CliError::WrongServer`] and
+    /// [`CliError::Denied`], the daemon may have carried it out.
     pub(crate) async fn send(
         &self,
         mut request: Request<Body>,
@@ -243,7 +247,8 @@ impl Dialer {
         }
     }
 
-    /// Opens a connection for the caller alone. Through ssh, only its first read may tell that the daemon is down.
+    /// Opens a connection for the caller alone. Through ssh, only its first read may tell that the
+    /// daemon is down.
     pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>> {
         self.connect_in(None).await
     }
@@ -264,8 +269,8 @@ impl Dialer {
         }
     }
 
-    /// Asks for the limit with a ping, because an older daemon would carry out a real request before its answer gives
-    /// it away.
+    /// Asks for the limit with a ping, because an older daemon would carry out a real request
+    /// before its answer gives it away.
     async fn begin_http(
         &self,
         slot: Option<Slot>,
@@ -363,7 +368,8 @@ fn name_and_port(text: &str) -> Option<(&str, Option<u16>)> {
     (!name.contains('/')).then(|| (name.trim_matches(['[', ']']), port))
 }
 
-/// From `[USER@]HOST[:PORT][/SOCKET]`. No part can become an option of `ssh`, or a command of the remote shell.
+/// From `[USER@]HOST[:PORT][/SOCKET]`. No part can become an option of `ssh`, or a command of the
+/// remote shell.
 ///
 /// Returns the arguments that name the machine, and the remote client with its flags.
 fn ssh_arguments(text: &str) -> Option<(Vec<String>, String)> {

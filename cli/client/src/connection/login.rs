@@ -1,7 +1,7 @@
 //! How `ssh` is run: all calls for one machine share a login, and no session outlives this process.
 //!
-//! The login is OpenSSH's control master. It ends by itself a little after its last use, so commands in a row share it
-//! too. See docs/reference/client.md.
+//! The login is OpenSSH's control master. It ends by itself a little after its last use, so
+//! commands in a row share it too. See docs/reference/client.md.
 
 use super::config;
 use nix::sys::signal::{SigSet, Signal};
@@ -21,12 +21,14 @@ use tokio::time::Instant;
 const EXIT_SSH: i32 = 255;
 /// The user may have to type a passphrase.
 pub(crate) const LOGIN_MAX: Duration = Duration::from_secs(300);
-/// The least time between two attempts to log in. `ufw limit` locks out who connects six times in 30 s.
+/// The least time between two attempts to log in. `ufw limit` locks out who connects six times in
+/// 30 s.
 pub(crate) const LOGIN_PAUSE: Duration = Duration::from_secs(7);
 /// Longer than the 30 s in which `ufw limit` counts, so that no pace of commands adds up.
 const PERSIST_SECONDS: u32 = 35;
 const PERSIST_VARIABLE: &str = "SHOAL_SSH_PERSIST";
-/// Enough for a login over a far line. Another command that takes longer may be waiting for its user, or be stopped.
+/// Enough for a login over a far line. Another command that takes longer may be waiting for its
+/// user, or be stopped.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
 const TURN_POLL_PERIOD: Duration = Duration::from_millis(10);
 /// Only the end of a longer output is kept.
@@ -37,13 +39,15 @@ const LINE_CHARS_MAX: usize = 1_000;
 
 const OPTIONS: [&str; 9] = [
     "-T",
-    // No agent, display or Kerberos ticket is forwarded: a worker could log in to the managers with them.
+    // No agent, display or Kerberos ticket is forwarded: a worker could log in to the managers with
+    // them.
     "-a",
     "-x",
     "-k",
     "-oClearAllForwardings=yes",
     "-oConnectTimeout=15",
-    // A line counts as dead after 15 to 20 s of silence. Less would end a terminal or a build at every change of Wi-Fi.
+    // A line counts as dead after 15 to 20 s of silence. Less would end a terminal or a build at
+    // every change of Wi-Fi.
     "-oServerAliveInterval=5",
     "-oServerAliveCountMax=3",
     "-oControlMaster=auto",
@@ -71,8 +75,9 @@ impl Login {
         ssh
     }
 
-    /// Lets one of the commands that start together log in, and holds the others back until they can share that login.
-    /// The one gets a lock, which it keeps until its session has begun. The others wait for [`TURN_WAIT_MAX`] at most.
+    /// Lets one of the commands that start together log in, and holds the others back until they
+    /// can share that login. The one gets a lock, which it keeps until its session has begun. The
+    /// others wait for [`TURN_WAIT_MAX`] at most.
     pub(super) async fn take_turn(&self) -> Option<File> {
         let machine = hex::encode(&Sha256::digest(self.place.join(" ").as_bytes())[..8]);
         let path = control_path()?.replace("%C", &format!("{machine}.lock"));
@@ -89,8 +94,8 @@ impl Login {
         None
     }
 
-    /// Makes the next command log in anew. What runs already goes on. Returns whether there was a login.
-    /// It blocks for a moment, but needs no answer from the machine.
+    /// Makes the next command log in anew. What runs already goes on. Returns whether there was a
+    /// login. It blocks for a moment, but needs no answer from the machine.
     pub(crate) fn retire(&self) -> bool {
         let mut ssh = self.ssh();
         ssh.arg("-Ostop").args(&self.place);
@@ -112,7 +117,8 @@ impl Login {
     }
 }
 
-/// The pattern for the sockets of logins. `None` if there is no directory that is closed to other users.
+/// The pattern for the sockets of logins. `None` if there is no directory that is closed to other
+/// users.
 fn control_path() -> Option<String> {
     let user = nix::unistd::geteuid().as_raw();
     // Not in $TMPDIR, which on macOS is too long for the path of a socket.
@@ -135,7 +141,8 @@ fn control_path() -> Option<String> {
 /// A process that is ended when this value is dropped, or when this process dies in any way.
 pub(crate) struct Tethered {
     pub(crate) child: Child,
-    /// A shell that waits for the end of a pipe from this process. macOS has no signal for a parent's death.
+    /// A shell that waits for the end of a pipe from this process. macOS has no signal for a
+    /// parent's death.
     guard: Option<Child>,
 }
 
@@ -148,7 +155,8 @@ impl Tethered {
 
     /// Until it is [tied](Self::tie), the process is left to end by itself.
     pub(super) fn spawn_loose(mut command: Command) -> io::Result<Self> {
-        // Ctrl-C reaches all processes of the terminal, but `run` needs its connection to pass the signal on.
+        // Ctrl-C reaches all processes of the terminal, but `run` needs its connection to pass the
+        // signal on.
         let interrupt = SigSet::from(Signal::SIGINT);
         // SAFETY: pthread_sigmask(3) may be called between fork and exec.
         unsafe { command.pre_exec(move || Ok(interrupt.thread_block()?)) };

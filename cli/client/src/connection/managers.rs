@@ -1,8 +1,9 @@
-//! Sends the requests about a cluster to a manager that answers, and turns to another when that one is lost.
+//! Sends the requests about a cluster to a manager that answers, and turns to another when that one
+//! is lost.
 //!
-//! *Invariants:* no answer is used, and no change is sent, before the manager has shown that it is of the context's
-//! cluster. A request that may change something is sent once, and is never abandoned here. Only for the context's own
-//! machine may `ssh` ask the user about a host key.
+//! *Invariants:* no answer is used, and no change is sent, before the manager has shown that it is
+//! of the context's cluster. A request that may change something is sent once, and is never
+//! abandoned here. Only for the context's own machine may `ssh` ask the user about a host key.
 
 use super::dial::Dialer;
 use super::pool::Body;
@@ -68,7 +69,8 @@ struct State {
     search: Option<WeakShared<Finding>>,
     /// When the last search has ended.
     searched: Instant,
-    /// When the current manager has last shown that it works. `None` after a request to it has failed.
+    /// When the current manager has last shown that it works. `None` after a request to it has
+    /// failed.
     heard: Option<Instant>,
 }
 
@@ -80,8 +82,8 @@ pub(crate) struct Origin {
 }
 
 impl Managers {
-    /// `None` unless `home` is reached through `ssh` or at an access port: nothing tells where else other addresses would
-    /// have to lead.
+    /// `None` unless `home` is reached through `ssh` or at an access port: nothing tells where else
+    /// other addresses would have to lead.
     pub(crate) fn of(context: &str, home: &Arc<Dialer>) -> Option<Arc<Self>> {
         if !home.is_access_port() {
             roster::split(&home.host)?;
@@ -131,8 +133,9 @@ impl Managers {
         })
     }
 
-    /// Like [`Dialer::send`], for a request about one machine. If that is the context's own, and now a manager of another
-    /// cluster, a change is refused. A read only gets a warning, so that the user can look into it.
+    /// Like [`Dialer::send`], for a request about one machine. If that is the context's own, and
+    /// now a manager of another cluster, a change is refused. A read only gets a warning, so that
+    /// the user can look into it.
     pub(crate) async fn send_to_machine(
         &self,
         machine: &Arc<Dialer>,
@@ -180,7 +183,8 @@ impl Managers {
         self.has_others() && self.search().await.is_ok_and(|found| !Arc::ptr_eq(&found, manager))
     }
 
-    /// Notices a manager that falls silent, and keeps the list fresh. It runs beside a command, and never ends.
+    /// Notices a manager that falls silent, and keeps the list fresh. It runs beside a command, and
+    /// never ends.
     pub(crate) async fn attend(self: &Arc<Self>) -> Infallible {
         loop {
             tokio::time::sleep(LOOK_PERIOD).await;
@@ -193,7 +197,8 @@ impl Managers {
         }
     }
 
-    /// Renews the list after a change of the managers. If that takes long, the next command does it.
+    /// Renews the list after a change of the managers. If that takes long, the next command does
+    /// it.
     pub(crate) async fn refresh(self: &Arc<Self>) {
         drop(tokio::time::timeout(REFRESH_MAX, self.search()).await);
     }
@@ -222,7 +227,8 @@ impl Managers {
         ))
     }
 
-    /// Adds [the way out](Self::way_out) to an error that says that the context's own machine was not reached.
+    /// Adds [the way out](Self::way_out) to an error that says that the context's own machine was
+    /// not reached.
     fn explain(&self, mut error: CliError) -> CliError {
         if let (
             CliError::Connect { cause, .. } | CliError::WrongServer { cause, .. },
@@ -235,8 +241,8 @@ impl Managers {
         error
     }
 
-    /// Warns if the context's own machine is silent, because `ssh` takes up to half a minute to give up on it.
-    /// `has_answered` tells whether a request of the command has had its answer.
+    /// Warns if the context's own machine is silent, because `ssh` takes up to half a minute to
+    /// give up on it. `has_answered` tells whether a request of the command has had its answer.
     pub(crate) async fn mind_home(&self, has_answered: &AtomicBool) {
         let Some(way_out) = self.way_out() else { return };
         tokio::time::sleep(PATIENCE).await;
@@ -445,7 +451,8 @@ impl Managers {
 }
 
 impl Origin {
-    /// Ends a stream with an error once requests go to another manager. A dead line would take much longer to tell.
+    /// Ends a stream with an error once requests go to another manager. A dead line would take much
+    /// longer to tell.
     pub(crate) fn attend(self, chunks: Chunks) -> Chunks {
         stream::unfold(Some((self, chunks)), Self::next).fuse().boxed()
     }
@@ -466,7 +473,8 @@ impl Origin {
     }
 }
 
-/// Whether another manager might do better. A daemon without a leader, or without a manager, answers with status 503.
+/// Whether another manager might do better. A daemon without a leader, or without a manager,
+/// answers with status 503.
 fn is_trouble(answer: &Result<Response<Incoming>>) -> bool {
     match answer {
         Ok(response) => response.status() == StatusCode::SERVICE_UNAVAILABLE,

@@ -1,4 +1,5 @@
-//! Which daemon a command talks to: flags first, then the environment, then the user's current context.
+//! Which daemon a command talks to: flags first, then the environment, then the user's current
+//! context.
 
 pub(crate) mod access_port;
 pub(crate) mod choice;

@@ -1,10 +1,11 @@
 //! Many connections to a daemon inside one ssh session, each as a stream of HTTP/2.
 //!
-//! The client begins with [`GREETING`]. A `system dial-stdio` that knows it answers itself, and then connects each stream
-//! to the daemon. One of 0.1.0 or of Docker passes it on as a harmless ping, and the session stays a plain connection.
+//! The client begins with [`GREETING`]. A `system dial-stdio` that knows it answers itself, and
+//! then connects each stream to the daemon. One of 0.1.0 or of Docker passes it on as a harmless
+//! ping, and the session stays a plain connection.
 //!
-//! *Invariants:* opening a stream costs no round trip. A stream that nobody reads holds up no other. A broken session
-//! is an error on each stream, and never looks like its end.
+//! *Invariants:* opening a stream costs no round trip. A stream that nobody reads holds up no
+//! other. A broken session is an error on each stream, and never looks like its end.
 
 use super::stream::{Stream, Unreached};
 use futures_util::future::BoxFuture;
@@ -37,7 +38,8 @@ const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// The most that HTTP/2 allows, so that stalled streams do not use it up.
 const SESSION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 const CHUNK_BYTES: u32 = 64 << 10;
-/// A command may give up any number of requests at once, and HTTP/2's usual bound would take that for an attack.
+/// A command may give up any number of requests at once, and HTTP/2's usual bound would take that
+/// for an attack.
 const RESETS_MAX: usize = 10_000;
 /// How long the last bytes of a connection that was dropped may take to arrive.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
@@ -48,7 +50,8 @@ pub(super) enum Answer {
     Multiplexed,
     /// The daemon itself, which now waits for the next request.
     Plain,
-    /// The first line of something that is no answer, such as the output of a shell's start-up file.
+    /// The first line of something that is no answer, such as the output of a shell's start-up
+    /// file.
     Noise(String),
 }
 
@@ -69,7 +72,8 @@ pub(super) async fn greet(session: &mut BufReader<impl Stream>) -> io::Result<An
     Ok(if head.starts_with(AGREEMENT) { Answer::Multiplexed } else { Answer::Plain })
 }
 
-/// The client's end of a session. The session ends when this value and all of its streams are dropped.
+/// The client's end of a session. The session ends when this value and all of its streams are
+/// dropped.
 pub(super) struct Multiplexer(SendRequest<Bytes>);
 
 impl Multiplexer {
@@ -90,7 +94,8 @@ impl Multiplexer {
         Ok(Self(sender))
     }
 
-    /// Fails if the session has ended. If the daemon can't be reached, reading fails with [`Unreached`].
+    /// Fails if the session has ended. If the daemon can't be reached, reading fails with
+    /// [`Unreached`].
     pub(super) async fn open(&mut self) -> io::Result<Box<dyn Stream>> {
         let mut request = Request::new(());
         *request.method_mut() = Method::POST;
@@ -102,7 +107,8 @@ impl Multiplexer {
     }
 }
 
-/// Reads the first bytes of a session, until it is clear whether they are the greeting. Returns them if they are not.
+/// Reads the first bytes of a session, until it is clear whether they are the greeting. Returns
+/// them if they are not.
 pub(crate) async fn await_greeting(
     input: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<Option<Vec<u8>>> {
@@ -118,8 +124,8 @@ pub(crate) async fn await_greeting(
     Ok(None)
 }
 
-/// The server's end of a session whose greeting was read. It lasts until the client goes. Each stream has a connection
-/// of its own, so the session outlasts a restart of the daemon.
+/// The server's end of a session whose greeting was read. It lasts until the client goes. Each
+/// stream has a connection of its own, so the session outlasts a restart of the daemon.
 pub(crate) async fn serve(
     mut session: Box<dyn Stream>,
     connect: impl Fn() -> BoxFuture<'static, io::Result<Box<dyn Stream>>>,
@@ -181,7 +187,8 @@ async fn carry(
     }
 }
 
-/// Passes on what the daemon writes. It fails when the client gives the stream up, even if the daemon is silent.
+/// Passes on what the daemon writes. It fails when the client gives the stream up, even if the
+/// daemon is silent.
 async fn answer(daemon: &mut (impl AsyncRead + Unpin), writer: &mut Writer) -> io::Result<()> {
     let mut buffer = vec![0; CHUNK_BYTES as usize];
     loop {
@@ -197,7 +204,8 @@ async fn answer(daemon: &mut (impl AsyncRead + Unpin), writer: &mut Writer) -> i
     }
 }
 
-/// Reads to the end. A stream that is dropped earlier is reset, and the client might lose the answer over that.
+/// Reads to the end. A stream that is dropped earlier is reset, and the client might lose the
+/// answer over that.
 async fn discard(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
     tokio::io::copy(reader, &mut tokio::io::sink()).await.map(drop)
 }

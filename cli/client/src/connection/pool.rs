@@ -1,7 +1,7 @@
 //! HTTP on a connection, and the connections that wait for their next request.
 //!
-//! Reuse pays where a new connection costs round trips: for the dashboard, whose [`Limit`] each one must confirm, at an
-//! access port, and where each one is an ssh session.
+//! Reuse pays where a new connection costs round trips: for the dashboard, whose [`Limit`] each one
+//! must confirm, at an access port, and where each one is an ssh session.
 
 use super::relay::SESSIONS_MAX;
 use super::stream::{Stream, Unreached};
@@ -22,7 +22,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 const IDLE_CONNECTIONS_MAX: usize = SESSIONS_MAX;
-/// Well below the time after which the daemon closes an idle connection, so that no request crosses that close.
+/// Well below the time after which the daemon closes an idle connection, so that no request crosses
+/// that close.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(90);
 
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -45,7 +46,8 @@ pub(super) async fn handshake(stream: Box<dyn Stream>) -> hyper::Result<SendRequ
     Ok(sender)
 }
 
-/// The error of a request that has no answer. It is [`CliError::Connect`] only if the daemon has got none of it.
+/// The error of a request that has no answer. It is [`CliError::Connect`] only if the daemon has
+/// got none of it.
 pub(super) fn failure(host: &str, err: &hyper::Error) -> CliError {
     match (Unreached::behind(err), err.source()) {
         (Some(cause), _) => CliError::Connect { socket: host.to_owned(), cause: cause.to_string() },
@@ -90,7 +92,8 @@ impl Pool {
         }
     }
 
-    /// Waits until the answer was read to its end. One that is abandoned or upgraded closes the sender instead.
+    /// Waits until the answer was read to its end. One that is abandoned or upgraded closes the
+    /// sender instead.
     pub(super) async fn keep(self: Arc<Self>, mut sender: SendRequest<Body>, limit: Option<Limit>) {
         if sender.ready().await.is_ok() {
             let mut all = self.idle.lock();

@@ -1,6 +1,8 @@
-//! Asks a daemon, in one round trip, whether it is a manager of the context's cluster, and who the others are.
+//! Asks a daemon, in one round trip, whether it is a manager of the context's cluster, and who the
+//! others are.
 //!
-//! The questions are those of Docker's API, so that every version of Shoal answers them. An access port has one of its own.
+//! The questions are those of Docker's API, so that every version of Shoal answers them. An access
+//! port has one of its own.
 
 use super::dial::Dialer;
 use super::pool::Body;
@@ -44,8 +46,8 @@ struct Info {
     swarm: SwarmInfo,
 }
 
-/// A fallback has no news. A daemon that is no manager is one only if the context knows no other, and then its own
-/// answers tell the user what it is.
+/// A fallback has no news. A daemon that is no manager is one only if the context knows no other,
+/// and then its own answers tell the user what it is.
 pub(super) async fn probe(
     dialer: Arc<Dialer>,
     roster: Roster,
@@ -82,8 +84,8 @@ pub(super) async fn probe(
     }
 }
 
-/// The pin has shown the cluster already. A manager that refuses the login or has no leader is a fallback, whose own answers
-/// then tell the user.
+/// The pin has shown the cluster already. A manager that refuses the login or has no leader is a
+/// fallback, whose own answers then tell the user.
 async fn probe_port(dialer: &Dialer) -> AttemptOutcome<Option<News>> {
     match get::<AccessPort>(dialer, "/shoal/v1/access").await {
         Ok(Some(port)) => AttemptOutcome::Good(Some(News::Port(port.addresses))),

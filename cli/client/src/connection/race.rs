@@ -1,4 +1,5 @@
-//! Asks several machines so that a silent one costs little time, and a healthy first one costs the others nothing.
+//! Asks several machines so that a silent one costs little time, and a healthy first one costs the
+//! others nothing.
 
 use crate::error::CliError;
 use futures_util::future::BoxFuture;
@@ -8,8 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long only the first machine is asked. A login over a line of 100 ms takes about as long, so a live manager is
-/// reached within 3 s. The first is not given up then: it may still win.
+/// How long only the first machine is asked. A login over a line of 100 ms takes about as long, so
+/// a live manager is reached within 3 s. The first is not given up then: it may still win.
 const HEAD_START: Duration = Duration::from_millis(1_200);
 /// How long a better answer is waited for once there is one that would do.
 const GRACE: Duration = Duration::from_millis(1_500);
@@ -29,7 +30,8 @@ pub(super) struct Race<T> {
     pub(super) failures: BTreeMap<usize, CliError>,
 }
 
-/// Begins the first attempt at once, and all others when it has failed or has used up its head start.
+/// Begins the first attempt at once, and all others when it has failed or has used up its head
+/// start.
 pub(super) async fn race<T: Send + 'static>(
     attempts: Vec<BoxFuture<'static, AttemptOutcome<T>>>,
 ) -> Race<T> {
@@ -73,7 +75,8 @@ mod tests {
 
     const NEVER: u64 = 3_600_000;
 
-    /// Each attempt is a letter for its verdict, and the milliseconds that it takes. Returns the winner and the time.
+    /// Each attempt is a letter for its verdict, and the milliseconds that it takes. Returns the
+    /// winner and the time.
     async fn run(attempts: &[(char, u64)]) -> (Option<usize>, u128) {
         let attempt = |&(letter, millis): &(char, u64)| {
             let verdict = match letter {

@@ -1,9 +1,10 @@
 //! Connections to a daemon through `system dial-stdio` on its machine.
 //!
-//! One ssh session carries them all. If the other end is too old for that, each needs a session of its own.
+//! One ssh session carries them all. If the other end is too old for that, each needs a session of
+//! its own.
 //!
-//! *Invariant:* however many requests wait or are repeated, one attempt to log in is under way at a time, and a failed
-//! one is followed by a pause.
+//! *Invariant:* however many requests wait or are repeated, one attempt to log in is under way at a
+//! time, and a failed one is followed by a pause.
 
 use super::login::{self, LOGIN_PAUSE, Login, Tethered, last_lines, read_tail};
 use super::multiplex::{self, Answer, LINGER, Multiplexer};
@@ -21,11 +22,14 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::io::InspectReader;
 
-/// By default sshd allows ten sessions in a login. The others are left for the scripts of `machine`.
+/// By default sshd allows ten sessions in a login. The others are left for the scripts of
+/// `machine`.
 pub(super) const SESSIONS_MAX: usize = 8;
-/// If no session ends for this long, all carry streams that last. One more is opened then, even if it takes a login.
+/// If no session ends for this long, all carry streams that last. One more is opened then, even if
+/// it takes a login.
 const SESSION_WAIT_MAX: Duration = Duration::from_secs(3);
-/// After a failure behind the login, such as a daemon that is down. Requests that have waited together fail together.
+/// After a failure behind the login, such as a daemon that is down. Requests that have waited
+/// together fail together.
 const RELAY_PAUSE: Duration = Duration::from_millis(200);
 /// What `ssh` says is shown if it then takes this long, because it may be waiting for the user.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -92,7 +96,8 @@ impl Relay {
         }
     }
 
-    /// Whether a connection is open that is a session of its own. Those take time to open, and are few.
+    /// Whether a connection is open that is a session of its own. Those take time to open, and are
+    /// few.
     pub(super) fn is_plain(&self) -> bool {
         Arc::strong_count(&self.plain_sessions) > 1
     }
@@ -220,8 +225,8 @@ impl Remote {
         let mut ssh = self.login.command(&self.command);
         ssh.stdin(theirs.try_clone()?).stdout(theirs).stderr(Stdio::piped());
         let stream = BufReader::new(UnixStream::from_std(ours)?);
-        // A firewall counts a login that is cut short too, so one that can ask nothing is left to finish for the next
-        // command. Its session then ends at once, because its input is closed.
+        // A firewall counts a login that is cut short too, so one that can ask nothing is left to
+        // finish for the next command. Its session then ends at once, because its input is closed.
         let spawn = if self.login.is_unattended { Tethered::spawn_loose } else { Tethered::spawn };
         Ok((stream, spawn(ssh)?))
     }
@@ -250,7 +255,8 @@ fn supervise(
     mut process: Tethered,
     holds: Option<(Slot, Arc<()>)>,
 ) -> Box<dyn Stream> {
-    // `ssh` takes a closed connection for the end of its input, and would wait for ever on a log that is silent.
+    // `ssh` takes a closed connection for the end of its input, and would wait for ever on a log
+    // that is silent.
     let (in_use, dropped) = oneshot::channel::<()>();
     shoal_spawn::spawn(async move {
         let mut messages = process.child.stderr.take();

@@ -1,7 +1,8 @@
 //! The managers that a context knows, and whether a daemon belongs to their cluster.
 //!
-//! The list is a file beside the context's own, so it goes when Docker's client removes the context. It only ever says
-//! where to try: `ssh` still has to know the host, and the daemon there still has to show the cluster's id.
+//! The list is a file beside the context's own, so it goes when Docker's client removes the
+//! context. It only ever says where to try: `ssh` still has to know the host, and the daemon there
+//! still has to show the cluster's id.
 
 use super::context::{self, Context};
 use crate::destination::Destination;
@@ -29,8 +30,8 @@ pub(crate) struct Roster {
     /// The node that was last seen at `host`.
     #[serde(rename = "NodeID")]
     pub(crate) node_id: String,
-    /// The labels name the accounts of whoever has set the machines up. A colleague, whose context has another user
-    /// than its machine's label, logs in as that user everywhere.
+    /// The labels name the accounts of whoever has set the machines up. A colleague, whose context
+    /// has another user than its machine's label, logs in as that user everywhere.
     keeps_user: bool,
     pub(crate) managers: Vec<Entry>,
 }
@@ -60,7 +61,8 @@ pub(crate) enum ManagerFitness {
 }
 
 impl Roster {
-    /// A file that is missing, damaged or about another address counts as empty, and the next answer replaces it.
+    /// A file that is missing, damaged or about another address counts as empty, and the next
+    /// answer replaces it.
     pub(crate) fn load(context: &str, host: &str) -> Self {
         let bytes = std::fs::read(file(context)).unwrap_or_default();
         let stored = serde_json::from_slice::<Self>(&bytes).ok();
@@ -71,7 +73,8 @@ impl Roster {
         Self { host: host.to_owned(), ..Self::default() }
     }
 
-    /// Never fails a command: the settings may be read-only, or the context may just have been changed or removed.
+    /// Never fails a command: the settings may be read-only, or the context may just have been
+    /// changed or removed.
     pub(crate) fn save(&self, context: &str) {
         if !Context::load(context).is_ok_and(|stored| stored.endpoint().host == self.host) {
             return;
@@ -98,7 +101,8 @@ impl Roster {
         self.managers.iter().filter(|entry| entry.host != self.host)
     }
 
-    /// The addresses to try, the best first. That is the context's own for as long as it has a manager.
+    /// The addresses to try, the best first. That is the context's own for as long as it has a
+    /// manager.
     pub(crate) fn hosts(&self) -> Vec<String> {
         let mut hosts: Vec<_> = self.others().map(|entry| entry.host.clone()).collect();
         let has_manager = hosts.len() < self.managers.len();
@@ -116,7 +120,8 @@ impl Roster {
 
     pub(crate) fn judge(&self, info: &SwarmInfo) -> ManagerFitness {
         let is_new = self.cluster_id.is_empty();
-        // Without a leader a manager does not name its cluster, but no other cluster has a node of that id.
+        // Without a leader a manager does not name its cluster, but no other cluster has a node of
+        // that id.
         let is_known =
             info.node_id == self.node_id || self.managers.iter().any(|one| one.id == info.node_id);
         match &info.cluster {
@@ -137,8 +142,8 @@ impl Roster {
         }
     }
 
-    /// Takes the managers from the addresses of an access port. The context's own stays first, since the user may know a
-    /// better way than the cluster does.
+    /// Takes the managers from the addresses of an access port. The context's own stays first,
+    /// since the user may know a better way than the cluster does.
     pub(crate) fn note_addresses(&mut self, addresses: &[String]) {
         let links = addresses.iter().filter_map(|address| Link::parse(address));
         let hosts = links.map(|link| format!("tcp://{}", link.authority));
@@ -173,7 +178,8 @@ impl Roster {
     }
 }
 
-/// The machine and the socket's path of an `ssh://` address. The path is empty for the default socket.
+/// The machine and the socket's path of an `ssh://` address. The path is empty for the default
+/// socket.
 pub(crate) fn split(host: &str) -> Option<(Destination, &str)> {
     let rest = host.strip_prefix("ssh://")?;
     let (place, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));

@@ -8,7 +8,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Why a stream that was opened without waiting leads nowhere. Nothing that was written to it has reached a daemon.
+/// Why a stream that was opened without waiting leads nowhere. Nothing that was written to it has
+/// reached a daemon.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Unreached(pub(super) String);

@@ -60,7 +60,8 @@ pub(super) fn nodes(nodes: &[Node]) -> Vec<Finding> {
     Check::Nodes.ok_unless(away.collect(), format!("{0} of {0} are ready", nodes.len()))
 }
 
-/// Whether all nodes have the programs that the cluster's backups and copies need. Any node may get a volume.
+/// Whether all nodes have the programs that the cluster's backups and copies need. Any node may get
+/// a volume.
 pub(super) fn programs(nodes: &[Node], needs: Needs) -> Vec<Finding> {
     if needs == Needs::default() {
         return Vec::new();
@@ -96,7 +97,8 @@ pub(super) fn versions(nodes: &[Node]) -> Finding {
     )
 }
 
-/// Advises a cluster from 0.1.0 to close the cloud's metadata service, until its operator has chosen.
+/// Advises a cluster from 0.1.0 to close the cloud's metadata service, until its operator has
+/// chosen.
 pub(super) fn cloud_metadata(cluster: &Swarm) -> Finding {
     let mut spec = cluster.spec.clone();
     if let Err(err) = spec.labels_to_settings() {
@@ -140,7 +142,8 @@ mod tests {
     use crate::doctor::report::statuses;
     use shoal_wire::docker::node::ManagerStatus;
 
-    /// One letter for each node: `M` a manager, `W` a worker, in lower case if down, and `d` down and drained.
+    /// One letter for each node: `M` a manager, `W` a worker, in lower case if down, and `d` down
+    /// and drained.
     fn cluster(letters: &str) -> Vec<Node> {
         let node = |(number, letter): (usize, char)| {
             let mut node = Node { id: format!("n{number}"), ..Node::default() };

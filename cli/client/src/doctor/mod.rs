@@ -1,7 +1,7 @@
 //! `shoal doctor`: checks a machine, its daemon and its cluster, and says how to fix what it finds.
 //!
-//! It changes nothing. A check that can't look is reported as skipped, never as passed or as a problem.
-//! `bug_report` writes the findings, and the state of the cluster, to a file.
+//! It changes nothing. A check that can't look is reported as skipped, never as passed or as a
+//! problem. `bug_report` writes the findings, and the state of the cluster, to a file.
 
 mod bug_report;
 mod cluster;

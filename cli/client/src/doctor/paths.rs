@@ -63,7 +63,8 @@ fn of_node(node: &NodeCheck) -> Vec<Finding> {
     taken.chain(closed).chain(late).collect()
 }
 
-/// Groups the bad pairs by the node that is in most of them, so that one closed port gives one finding.
+/// Groups the bad pairs by the node that is in most of them, so that one closed port gives one
+/// finding.
 fn culprits<'a>(
     nodes: &[&'a NodeCheck],
     is_bad: impl Fn(&Peer) -> bool,

@@ -19,7 +19,8 @@ pub struct Finding {
     pub check: Check,
     pub status: Status,
     pub message: String,
-    /// What to do about a warning or an error. `None` if the message is the daemon's, which says that itself.
+    /// What to do about a warning or an error. `None` if the message is the daemon's, which says
+    /// that itself.
     pub fix: Option<String>,
 }
 
@@ -72,7 +73,8 @@ pub struct Examination {
     pub has_run: bool,
 }
 
-/// Examines this machine. The argument is the data root of a running daemon, which may have it from a flag.
+/// Examines this machine. The argument is the data root of a running daemon, which may have it from
+/// a flag.
 pub type Examine = fn(Option<&Path>) -> Examination;
 
 impl Report {

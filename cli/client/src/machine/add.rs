@@ -79,7 +79,8 @@ pub(super) async fn add(flags: &GlobalFlags, args: &AddArgs) -> Result<()> {
     Ok(())
 }
 
-/// Installs Shoal and joins the machine, as far as that is needed, and returns its node once that is ready.
+/// Installs Shoal and joins the machine, as far as that is needed, and returns its node once that
+/// is ready.
 pub(super) async fn add_one(
     cluster: &Cluster,
     machine: &Machine,
@@ -109,7 +110,8 @@ pub(super) async fn add_one(
     let left = || CliError::refused("it has left the cluster again");
     let node = member(cluster, machine).await?.ok_or_else(left)?;
     let is_manager = node.spec.role == Some(NodeRole::Manager);
-    // A worker that claims a manager's id would later be sent the unlock key, and could become the user's context.
+    // A worker that claims a manager's id would later be sent the unlock key, and could become the
+    // user's context.
     if role == Role::Manager || !is_manager {
         cluster.remember(&node.id, machine.destination()).await?;
     }
@@ -204,7 +206,8 @@ async fn join_at(
     within(JOIN_MAX, joined).await
 }
 
-/// Has the new nodes shake hands with all others, which they would otherwise do only once they share a network.
+/// Has the new nodes shake hands with all others, which they would otherwise do only once they
+/// share a network.
 pub(super) async fn check_mesh(cluster: &Cluster, added: &[Node]) -> Result<()> {
     say("mesh", "checking the paths between the nodes");
     for node in added {

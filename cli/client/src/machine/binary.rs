@@ -32,8 +32,8 @@ pub(super) struct Binary {
     architecture: Architecture,
 }
 
-/// Those that the user has named, or else those of the client's own version. Never both, so that all machines get one
-/// version.
+/// Those that the user has named, or else those of the client's own version. Never both, so that
+/// all machines get one version.
 pub(super) struct Binaries {
     named: Vec<Binary>,
     /// Each is looked for when the first machine needs it.
@@ -83,7 +83,8 @@ impl Binary {
     }
 }
 
-/// The server's binary of the client's own version: the running one, the one beside it, or the release's.
+/// The server's binary of the client's own version: the running one, the one beside it, or the
+/// release's.
 async fn find(architecture: Architecture) -> Result<Binary> {
     let Architecture { kernel_name, release_name, .. } = architecture;
     if has_server() && kernel_name == std::env::consts::ARCH {

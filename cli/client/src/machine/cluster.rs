@@ -39,7 +39,8 @@ pub(super) enum Found {
 }
 
 impl Cluster {
-    /// The command stays with the manager that answers first, because it has to know when it restarts that one.
+    /// The command stays with the manager that answers first, because it has to know when it
+    /// restarts that one.
     pub(super) async fn open(flags: &GlobalFlags) -> Result<Self> {
         let client = Client::new(flags)?.of_cluster().of_one_manager().await?;
         let destination =
@@ -79,7 +80,8 @@ impl Cluster {
         Ok(Self { client, node_id: info.node_id, ssh })
     }
 
-    /// [Retries](wait::retry) a request. Each attempt has a deadline, because an ssh connection may hang for ever.
+    /// [Retries](wait::retry) a request. Each attempt has a deadline, because an ssh connection may
+    /// hang for ever.
     pub(super) async fn retry<T>(&self, mut request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         wait::retry(&self.client, async || within(LOOK_MAX, request()).await).await
     }
@@ -108,8 +110,8 @@ impl Cluster {
         self.retry(async || change(&self.client, id, &differs).await).await.map(drop)
     }
 
-    /// Takes the node out of service, and waits until its proxy may stop. It returns by itself when its daemon has
-    /// restarted, and also if nothing happens for some minutes.
+    /// Takes the node out of service, and waits until its proxy may stop. It returns by itself when
+    /// its daemon has restarted, and also if nothing happens for some minutes.
     pub(super) async fn leave_entrance(&self, node: &Node) -> Result<()> {
         let tell = |text: &str| say(&name(node), text);
         unless_too_old(departure::leave(&self.client, &node.id, None, tell).await.map(drop))
@@ -146,7 +148,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Notes where a node's machine is. The id is that machine's claim, so it never replaces a label.
+    /// Notes where a node's machine is. The id is that machine's claim, so it never replaces a
+    /// label.
     pub(super) async fn remember(&self, id: &str, destination: &Destination) -> Result<()> {
         self.add_label(id, SSH_LABEL, &destination.to_string()).await
     }
@@ -159,8 +162,9 @@ impl Cluster {
         })
     }
 
-    /// Logs in to a node's machine, and makes sure that it is that node. Whoever may change the node's label chooses the
-    /// address, and the user's key may open machines that have nothing to do with this cluster.
+    /// Logs in to a node's machine, and makes sure that it is that node. Whoever may change the
+    /// node's label chooses the address, and the user's key may open machines that have nothing to
+    /// do with this cluster.
     pub(super) async fn machine(&self, node: &Node) -> Result<Machine> {
         match self.look_for(node).await? {
             Found::Node(machine) => Ok(*machine),

@@ -15,7 +15,8 @@ use std::time::Duration;
 /// Towards a daemon of 0.1.0, each is an ssh session, and those are few.
 const REQUESTS_AT_ONCE_MAX: usize = 6;
 
-/// What was wrong with the cluster before the work began. Only other or larger problems stop the work.
+/// What was wrong with the cluster before the work began. Only other or larger problems stop the
+/// work.
 pub(super) struct Baseline(BTreeMap<String, u64>);
 
 impl Baseline {
@@ -67,7 +68,8 @@ fn lack_of_replicas(service: &str) -> String {
     format!("service `{service}` lacks replicas")
 }
 
-/// Each problem has the same text for as long as it lasts. Its size is the number of missing replicas, or else 1.
+/// Each problem has the same text for as long as it lasts. Its size is the number of missing
+/// replicas, or else 1.
 async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeMap<String, u64>> {
     let client = &cluster.client;
     let mut found: BTreeSet<String> = nodes.iter().filter_map(absence).collect();

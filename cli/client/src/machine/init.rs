@@ -45,7 +45,8 @@ pub(super) async fn init(args: MachineInitArgs) -> Result<()> {
 struct Plan<'a> {
     destination: &'a Destination,
     context: &'a str,
-    /// The context is saved before the cluster is founded. So it tells an earlier run's cluster from a stranger's.
+    /// The context is saved before the cluster is founded. So it tells an earlier run's cluster
+    /// from a stranger's.
     is_saved: bool,
     request: InitRequest,
     binaries: Binaries,
@@ -64,7 +65,8 @@ impl Plan<'_> {
                 let endpoint = Endpoint::plain(self.destination.url());
                 Context::new(self.context, &endpoint)?.save_as(self.context)?;
             }
-            // The machine may have been set up anew, and the context still knows the cluster that was there.
+            // The machine may have been set up anew, and the context still knows the cluster that
+            // was there.
             Roster::forget(self.context);
             machine.say("creating the cluster");
             within(FOUND_MAX, client.post(&["swarm", "init"]).body(&self.request).send()).await?;
@@ -78,14 +80,16 @@ impl Plan<'_> {
             Ok(())
         };
         within(FOUND_MAX, finish).await?;
-        // Version 0.1.0 made it Docker's current context. A `docker compose up` must not begin to arrive there.
+        // Version 0.1.0 made it Docker's current context. A `docker compose up` must not begin to
+        // arrive there.
         if choice::dockers() == self.context {
             return Ok(None);
         }
         Ok(docker::provide(&machine).await)
     }
 
-    /// A context that knows managers on other machines leads to a cluster that may outlive this one.
+    /// A context that knows managers on other machines leads to a cluster that may outlive this
+    /// one.
     fn check_context_is_spare(&self) -> Result<()> {
         let Self { destination, context, .. } = self;
         let roster = Roster::load(context, &destination.url());

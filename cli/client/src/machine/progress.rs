@@ -33,8 +33,8 @@ pub(super) fn describe(error: &CliError) -> String {
     }
 }
 
-/// A bounded text that a terminal only displays. Further lines are indented, so that none can pass for the report on
-/// another machine.
+/// A bounded text that a terminal only displays. Further lines are indented, so that none can pass
+/// for the report on another machine.
 fn cleaned(text: &str) -> String {
     let lines = text.lines().map(|line| printable(line, LINE_CHARS_MAX));
     lines.filter(|line| !line.is_empty()).take(LINES_MAX).collect::<Vec<_>>().join("\n  ")

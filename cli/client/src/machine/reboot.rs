@@ -1,7 +1,8 @@
 //! `shoal machine reboot`
 //!
-//! The daemon itself hands over its tasks and its leadership when its machine shuts down, so nothing is drained here.
-//! An ingress node leaves the set of nodes in service first, while the whole machine still works.
+//! The daemon itself hands over its tasks and its leadership when its machine shuts down, so
+//! nothing is drained here. An ingress node leaves the set of nodes in service first, while the
+//! whole machine still works.
 
 use super::cluster::{Cluster, name};
 use super::health::{Baseline, quorum_loss, what_if};
@@ -63,8 +64,8 @@ async fn plan(cluster: &Cluster, nodes: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Each reboot moves tasks, so the leader is asked at each node's turn. A node that is down has no forecast, and may
-/// need its reboot all the more.
+/// Each reboot moves tasks, so the leader is asked at each node's turn. A node that is down has no
+/// forecast, and may need its reboot all the more.
 async fn announce_absences(cluster: &Cluster, node: &Node) {
     let lines = match what_if(cluster, node).await {
         Ok(loss) => node_loss::during_reboot(&loss),
@@ -96,7 +97,8 @@ async fn reboot_one(
     let key = cluster.unlock_key(node).await?;
     let had_failed = cluster.has_failed_proxy(node).await;
     cluster.leave_entrance(node).await?;
-    // It may have booted since the login, and that boot must not be taken for the one that is ordered here.
+    // It may have booted since the login, and that boot must not be taken for the one that is
+    // ordered here.
     let old_boot = machine.run("read its boot id", "cat /proc/sys/kernel/random/boot_id").await?;
     check_quorum(cluster, node, force).await?;
     machine.say(&format!("rebooting {}", machine.destination()));

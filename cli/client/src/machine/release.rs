@@ -1,10 +1,11 @@
 //! Downloads a server's binary from the release that this client belongs to, and checks it.
 //!
-//! The release's key signs `SHA256SUMS`, which names each archive with its version and architecture. So neither an older
-//! release nor another archive can pass for the one that was asked for. The cache is trusted no more than the network:
-//! its files are checked each time.
+//! The release's key signs `SHA256SUMS`, which names each archive with its version and
+//! architecture. So neither an older release nor another archive can pass for the one that was
+//! asked for. The cache is trusted no more than the network: its files are checked each time.
 //!
-//! The key and the address are part of the program. No variable, flag or file changes them, or turns the check off.
+//! The key and the address are part of the program. No variable, flag or file changes them, or
+//! turns the check off.
 
 use super::progress::say;
 use crate::connection::config::{variable, write_private};
@@ -26,8 +27,8 @@ const ORIGIN_BYTES: usize = 512;
 
 /// A heading, the public key and the address of the release's files, a line each, and then zeros.
 ///
-/// The size is fixed so that a test can write its own key into a copy of the program. That opens no way around the check,
-/// because whoever can change the program has no need for one.
+/// The size is fixed so that a test can write its own key into a copy of the program. That opens no
+/// way around the check, because whoever can change the program has no need for one.
 static ORIGIN: [u8; ORIGIN_BYTES] = padded_lines([
     Some("The origin of Shoal's release:"),
     option_env!("SHOAL_RELEASE_KEY"),

@@ -30,10 +30,11 @@ pub(super) const LOCKED: &str = "locked";
 pub(super) const SHOAL: &str = "$shoal --host unix:///run/shoal/shoal.sock";
 /// Prints the process id of the daemon, or 0.
 pub(super) const DAEMON_PID: &str = "systemctl show --value --property MainPID shoal.service";
-/// A file with the id of the node that `machine rm` is taking off the machine. It outlasts the node's certificate.
+/// A file with the id of the node that `machine rm` is taking off the machine. It outlasts the
+/// node's certificate.
 pub(super) const LEAVING_FILE: &str = "$shoal.leaving";
-/// A file with the id of a node that `machine rm` has removed while its daemon did not run. It stays for as long as that
-/// node's data does.
+/// A file with the id of a node that `machine rm` has removed while its daemon did not run. It
+/// stays for as long as that node's data does.
 pub(super) const REMOVED_FILE: &str = "/etc/shoal/removed-node";
 /// Prints the node's certificate, which is public, and which autolock does not seal.
 const READ_CERTIFICATE: &str = r#"root=$(sed -n 's/.*"data-root" *: *"\([^"]*\)".*/\1/p' /etc/shoal/daemon.json 2>/dev/null); cat "${root:-/var/lib/shoal}/certs/node.crt" 2>/dev/null; true"#;
@@ -99,8 +100,8 @@ impl Machine {
         say(&self.name, text);
     }
 
-    /// Runs a one-line script as root, and returns its output. In the script, `$shoal` is the installed binary.
-    /// `action` completes "failed to".
+    /// Runs a one-line script as root, and returns its output. In the script, `$shoal` is the
+    /// installed binary. `action` completes "failed to".
     pub(super) async fn run(&self, action: &str, script: &str) -> Result<String> {
         succeeded(action, self.try_run(script, &[]).await?)
     }
@@ -118,7 +119,8 @@ impl Machine {
         Ok(if self.ssh.is_root { command } else { format!("sudo -n {command}") })
     }
 
-    /// The machine's daemon. Requests travel inside the connection, so a token or a key is in no command line.
+    /// The machine's daemon. Requests travel inside the connection, so a token or a key is in no
+    /// command line.
     pub(super) fn client(&self) -> Result<Client> {
         let relay = self.as_root(&format!("exec {SHOAL} system dial-stdio"))?;
         Ok(self.client.get_or_init(|| Client::untrusted(self.ssh.dialer(&relay))).clone())
@@ -179,7 +181,8 @@ impl Machine {
         .await
     }
 
-    /// Waits until a daemon that has just started is back in its cluster. A manager with autolock needs the `key`.
+    /// Waits until a daemon that has just started is back in its cluster. A manager with autolock
+    /// needs the `key`.
     pub(super) async fn resume(&self, key: Option<&UnlockKey>) -> Result<()> {
         let client = self.client()?;
         wait_for("its daemon to return to the cluster", SETTLE_MAX, async || {
@@ -230,7 +233,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Names the ports that are still closed. The installation opens them in the firewalls that it knows.
+    /// Names the ports that are still closed. The installation opens them in the firewalls that it
+    /// knows.
     async fn warn_of_closed_ports(&self) {
         let output = self.try_run("$shoal doctor --machine --format json", &[]).await.ok();
         let report = output.and_then(|output| serde_json::from_str::<Report>(&output.stdout).ok());
@@ -240,7 +244,8 @@ impl Machine {
         }
     }
 
-    /// Installs a program that the machine lacks. The node is useful without it, so a failure is only a warning.
+    /// Installs a program that the machine lacks. The node is useful without it, so a failure is
+    /// only a warning.
     pub(super) async fn provide(&self, program: Program) {
         let Program { name, package, purpose } = program;
         let is_there = format!("command -v {name} >/dev/null");
@@ -271,7 +276,8 @@ impl Machine {
         Ok(self.run("read the installed binary", &script).await?.starts_with(&binary.digest))
     }
 
-    /// Puts `binary` at `$shoal.new`, has it check the machine, and returns its warnings. A failure leaves no file behind.
+    /// Puts `binary` at `$shoal.new`, has it check the machine, and returns its warnings. A failure
+    /// leaves no file behind.
     pub(super) async fn stage(&self, binary: &Binary) -> Result<Vec<Finding>> {
         let size = binary.bytes.len();
         self.say(&format!("sending the binary ({} MB)", size.div_ceil(1_000_000)));

@@ -67,7 +67,8 @@ pub(super) async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArg
     let purge = if args.purge { " --purge --force" } else { "" };
     let uninstall = format!("if [ -e $shoal ]; then $shoal uninstall{purge}; fi");
     if others.is_empty() {
-        // One command, which the machine finishes by itself: no cluster is left for a second run to ask.
+        // One command, which the machine finishes by itself: no cluster is left for a second run to
+        // ask.
         machine.say("ending the cluster, and uninstalling");
         machine
             .run("uninstall", &format!("{SHOAL} leave --force >/dev/null && {uninstall}"))
@@ -153,8 +154,8 @@ async fn move_context(cluster: &mut Cluster, others: &[Node]) -> Result<()> {
     Ok(())
 }
 
-/// If the context's own machine is the node `leaving`, gives it the address of the manager that answers `cluster`. It
-/// keeps its address if another node has taken that over.
+/// If the context's own machine is the node `leaving`, gives it the address of the manager that
+/// answers `cluster`. It keeps its address if another node has taken that over.
 pub(super) async fn lead_context_here(cluster: &Cluster, leaving: &str) -> Result<()> {
     let context = &cluster.client.context;
     let (Some(ssh), Ok(stored)) = (&cluster.ssh, Context::load(context)) else { return Ok(()) };

@@ -1,6 +1,7 @@
 //! `shoal machine replace`
 //!
-//! The old node's record is removed last, because a later run finds its labels and its volumes by it.
+//! The old node's record is removed last, because a later run finds its labels and its volumes by
+//! it.
 
 use super::add::{add_one, check_mesh};
 use super::binary::Binaries;
@@ -26,7 +27,8 @@ use shoal_wire::v1::volume::LIST;
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-/// Marks the old node. Its value is the role of the new one, which the old one's demotion would hide from a later run.
+/// Marks the old node. Its value is the role of the new one, which the old one's demotion would
+/// hide from a later run.
 const REPLACING_LABEL: &str = "shoal.being-replaced";
 /// The leader knows within this time whether a node answers.
 const VERDICT_MAX: Duration = Duration::from_secs(30);
@@ -103,14 +105,16 @@ fn is_marked(node: &Node) -> bool {
     node.spec.labels.contains_key(REPLACING_LABEL)
 }
 
-/// Whether the name now stands for the new machine, as after a finished replacement that has kept it.
+/// Whether the name now stands for the new machine, as after a finished replacement that has kept
+/// it.
 async fn is_ready_at(cluster: &Cluster, node: &Node, destination: &Destination) -> bool {
     node.status.state == NodeState::Ready
         && cluster.destination(node).is_ok_and(|known| known == *destination)
         && cluster.machine(node).await.is_ok()
 }
 
-/// Waits until the leader knows whether the node answers. That takes a moment after its death, and after an election.
+/// Waits until the leader knows whether the node answers. That takes a moment after its death, and
+/// after an election.
 async fn await_verdict(cluster: &Cluster, node: &Node, is_off: bool) -> Result<Node> {
     wait_for(&format!("the leader's verdict on `{}`", name(node)), VERDICT_MAX, async || {
         let node = cluster.node(&node.id).await?;
@@ -282,8 +286,8 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// A context that names the old machine gets the new one, because commands about one machine go there. If that is
-    /// no manager that answers, the removal chooses another.
+    /// A context that names the old machine gets the new one, because commands about one machine go
+    /// there. If that is no manager that answers, the removal chooses another.
     async fn hand_over_context(&self, cluster: &Cluster, new: &Node) -> Result<()> {
         if cluster.ssh.is_none() || new.spec.role != Some(NodeRole::Manager) {
             return Ok(());
@@ -301,7 +305,8 @@ impl Job<'_> {
         if !(left.lost && self.plan.lost) {
             return remove_one(cluster, id, &removal).await;
         }
-        // An earlier run may have ended between the node's leaving and the removal of Shoal from its machine.
+        // An earlier run may have ended between the node's leaving and the removal of Shoal from
+        // its machine.
         let has_left = is_marked(self.old) && self.old.status.message == NodeStatus::LEFT;
         if has_left && remove_one(cluster, id, &removal).await.is_ok() {
             return Ok(());

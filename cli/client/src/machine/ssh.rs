@@ -14,14 +14,16 @@ use tokio::time::timeout;
 
 /// Enough to send the binary over a slow line, or to stop containers with long grace periods.
 const COMMAND_MAX: Duration = Duration::from_secs(1_800);
-/// How long the messages of an `ssh` that has ended may take. A `ProxyCommand` may keep their pipe open for ever.
+/// How long the messages of an `ssh` that has ended may take. A `ProxyCommand` may keep their pipe
+/// open for ever.
 const LAST_WORDS_MAX: Duration = Duration::from_secs(2);
 
 /// Keeps the login open, however long it is idle. If it breaks, the next command logs in again.
 pub(super) struct Ssh {
     pub(super) destination: Destination,
     pub(super) is_root: bool,
-    /// The login lacks a group that its user has got since. It is then not left to the next command.
+    /// The login lacks a group that its user has got since. It is then not left to the next
+    /// command.
     pub(super) is_outdated: AtomicBool,
     login: Login,
     _session: Tethered,
@@ -130,7 +132,8 @@ impl Drop for Ssh {
     }
 }
 
-/// The command line that has `sh` run a script, whatever the login shell is. The script must be one line.
+/// The command line that has `sh` run a script, whatever the login shell is. The script must be one
+/// line.
 pub(super) fn shell(script: &str) -> Result<String> {
     let quoted = shlex::try_quote(script).map_err(|err| CliError::Usage(err.to_string()))?;
     Ok(format!("sh -c {quoted}"))

@@ -1,7 +1,7 @@
 //! `shoal machine upgrade`
 //!
-//! A node keeps its old binary as `shoal.previous` until the new one has passed its checks. The file therefore also
-//! tells a later run that this node's upgrade is unfinished.
+//! A node keeps its old binary as `shoal.previous` until the new one has passed its checks. The
+//! file therefore also tells a later run that this node's upgrade is unfinished.
 
 use super::binary::{Binaries, Binary};
 use super::cluster::{Cluster, is_leader, is_reachable_manager, name};
@@ -37,7 +37,8 @@ pub(super) async fn upgrade(flags: &GlobalFlags, args: &UpgradeArgs) -> Result<(
         turns
             .extend(Turn::of(&cluster, node, &binaries).await.map_err(|err| failure(&name, &err))?);
     }
-    // A bad binary does the least harm on a worker, and the leader changes only once if it comes last.
+    // A bad binary does the least harm on a worker, and the leader changes only once if it comes
+    // last.
     turns.sort_by_key(|Turn { node, machine, .. }| {
         (!machine.facts.has_previous, node.manager_status.is_some(), is_leader(node), name(node))
     });
@@ -69,7 +70,8 @@ struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    /// Changes nothing, so that a node that can't be upgraded is found before the first one is touched.
+    /// Changes nothing, so that a node that can't be upgraded is found before the first one is
+    /// touched.
     async fn of(cluster: &Cluster, node: Node, binaries: &'a Binaries) -> Result<Option<Self>> {
         let machine = cluster.machine(&node).await?;
         let binary = binaries.for_architecture(&machine.facts.architecture).await?;
@@ -126,7 +128,8 @@ impl<'a> Turn<'a> {
     ) -> Result<()> {
         let Self { node, machine, .. } = self;
         machine.say("restarting the daemon");
-        // The machine goes back by itself if the daemon does not start, because the connection may be gone by then.
+        // The machine goes back by itself if the daemon does not start, because the connection may
+        // be gone by then.
         let script = format!(
             "{{ [ -e $shoal.previous ] || ln $shoal $shoal.previous; }} && mv $shoal.new $shoal && \
              $shoal install >/dev/null && {DAEMON_PID} || {{ {ROLL_BACK}; exit 1; }}"

@@ -162,7 +162,8 @@ impl Steps {
         self.fitted(&format!(" => {title}"), time.len() + 1) + &time
     }
 
-    /// Exactly `spare` columns narrower than the terminal, and without anything that moves the cursor.
+    /// Exactly `spare` columns narrower than the terminal, and without anything that moves the
+    /// cursor.
     fn fitted(&self, line: &str, spare: usize) -> String {
         let mut left = self.terminal.map_or(0, |(_, columns)| columns).saturating_sub(spare);
         let mut chars = line.trim_end().rsplit('\r').next().unwrap_or(line).chars();

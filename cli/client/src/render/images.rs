@@ -63,7 +63,8 @@ pub(crate) fn rows(image: &ImageSummary, now: Timestamp, whole: bool) -> Vec<Val
     names.into_iter().map(row).collect()
 }
 
-/// Each name with the platforms of its image below it. Images without a tag are shown only with `all`.
+/// Each name with the platforms of its image below it. Images without a tag are shown only with
+/// `all`.
 pub(crate) fn tree(images: &[ImageSummary], all: bool) -> String {
     let mut named = Vec::new();
     for image in images {

@@ -48,8 +48,8 @@ fn row(object: Value) -> Option<Row> {
     Some(row)
 }
 
-/// Renders `rows`. `columns` are those of the default table. `headers` lists more fields for `table TEMPLATE`, where
-/// the header is not just the name in capitals.
+/// Renders `rows`. `columns` are those of the default table. `headers` lists more fields for
+/// `table TEMPLATE`, where the header is not just the name in capitals.
 pub(crate) fn render(
     rows: &[Row],
     columns: &[Column],
@@ -85,7 +85,8 @@ pub(crate) fn table(rows: &[Row], columns: &[Column]) -> String {
     aligned(std::iter::once(head).chain(body).collect(), COLUMN_WIDTH_MIN)
 }
 
-/// The header of each field stands where its value will be, so the template is rendered once with the headers.
+/// The header of each field stands where its value will be, so the template is rendered once with
+/// the headers.
 fn table_of_template(
     rows: &[Row],
     template: &str,

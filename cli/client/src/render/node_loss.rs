@@ -35,7 +35,8 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     format!("If node {} dies:\n{lines}{heading}{}", escaped(&loss.node), plans.collect::<String>())
 }
 
-/// One line for each service that will not answer at all while the node reboots, or one that says that there is none.
+/// One line for each service that will not answer at all while the node reboots, or one that says
+/// that there is none.
 pub(crate) fn during_reboot(loss: &NodeLoss) -> Vec<String> {
     let away = loss.services.iter().filter(|plan| plan.serving_min == Some(0));
     let mut lines = Vec::from_iter(away.map(|plan| {

@@ -58,7 +58,8 @@ impl Format {
         })
     }
 
-    /// For the first line of a table: functions leave a header as it is, and that of a label is the end of its key.
+    /// For the first line of a table: functions leave a header as it is, and that of a label is the
+    /// end of its key.
     pub(crate) fn for_headers(text: &str) -> Result<Self> {
         let Self { mut template, fields, is_lenient } = Self::parse(text)?;
         for name in ["json", "upper", "lower", "title", "truncate", "join", "split"] {
@@ -83,12 +84,14 @@ impl Format {
         filled.map_err(|err| CliError::Template(err.to_string()))
     }
 
-    /// Fills the template with `value`. A missing field may be tested with `if`, but printing it is an error.
+    /// Fills the template with `value`. A missing field may be tested with `if`, but printing it is
+    /// an error.
     pub(crate) fn render(&self, value: &Json) -> Result<String> {
         let failed = |err: TemplateError| CliError::Template(err.to_string());
         let text = self.render_lenient(value)?;
         if text.contains(NO_VALUE) && !self.is_lenient {
-            // A null field prints the same as a missing one. With the nulls filled in, only missing fields remain.
+            // A null field prints the same as a missing one. With the nulls filled in, only missing
+            // fields remain.
             let empty = to_template(&serde_json::json!({}), &Value::Nil, &[]);
             let filled = to_template(value, &empty, &self.fields);
             if self.template.execute_to_string(&filled).is_ok_and(|text| text.contains(NO_VALUE)) {
@@ -100,7 +103,8 @@ impl Format {
     }
 }
 
-/// Outside of actions `\t` and `\n` become the characters. Inside, the method `.Label` becomes a function.
+/// Outside of actions `\t` and `\n` become the characters. Inside, the method `.Label` becomes a
+/// function.
 fn rewritten(text: &str) -> String {
     text.split_inclusive("}}").fold(String::new(), |out, piece| {
         let (plain, action) = piece.split_at(piece.find("{{").unwrap_or(piece.len()));
@@ -110,8 +114,8 @@ fn rewritten(text: &str) -> String {
     })
 }
 
-/// Docker's templates see Go's names, which differ from those in JSON by case: `ID` for `Id`, `NanoCPUs` for
-/// `NanoCpus`. So a field also gets the spelling that is `named` in the template.
+/// Docker's templates see Go's names, which differ from those in JSON by case: `ID` for `Id`,
+/// `NanoCPUs` for `NanoCpus`. So a field also gets the spelling that is `named` in the template.
 fn to_template(value: &Json, null: &Value, named: &[String]) -> Value {
     match value {
         Json::Null => null.clone(),
@@ -180,7 +184,8 @@ fn text_of(value: &Value) -> String {
     }
 }
 
-/// As in docker, a label that is not set is the empty string, even if the object has no labels at all.
+/// As in docker, a label that is not set is the empty string, even if the object has no labels at
+/// all.
 fn index(args: &[Value]) -> gotmpl::Result<Value> {
     let mut value = argument(args, 0)?.clone();
     for key in args.iter().skip(1) {

@@ -1,4 +1,5 @@
-//! Docker's templates see the cluster's objects as Go's types: with the fields that the API leaves out, and with durations.
+//! Docker's templates see the cluster's objects as Go's types: with the fields that the API leaves
+//! out, and with durations.
 
 use super::pretty::go_duration;
 use crate::json::number;
@@ -64,7 +65,8 @@ const FIELDS: &[(&str, Kind, &str)] = &[
     ("Engine", Kind::Map, "Labels"),
 ];
 
-/// Gives a service, task, node, secret or config the fields that `template` has `named`. Other objects stay as they are.
+/// Gives a service, task, node, secret or config the fields that `template` has `named`. Other
+/// objects stay as they are.
 pub(crate) fn fill(object: &mut Value, template: &str, named: &[String]) {
     let printed: Vec<&str> = template
         .split("{{")
@@ -98,7 +100,8 @@ fn fill_in(value: &mut Value, holder: &str, named: &[String], printed: &[&str]) 
     }
 }
 
-/// A field becomes the text that Go prints only if the template does nothing else with it: `if` and `json` need the value.
+/// A field becomes the text that Go prints only if the template does nothing else with it: `if` and
+/// `json` need the value.
 fn in_go(kind: Kind, present: Option<&Value>, uses: usize, prints: usize) -> Option<Value> {
     let is_only_printed = prints == uses;
     Some(match (kind, present) {

@@ -18,7 +18,8 @@ pub(crate) struct Attach {
 }
 
 impl Attach {
-    /// The streams that were named; by default the output and, for an interactive container, its input.
+    /// The streams that were named; by default the output and, for an interactive container, its
+    /// input.
     pub(crate) fn of(flags: &ContainerFlags) -> Self {
         let named = |stream| flags.attach.contains(&stream);
         let all = flags.attach.is_empty();

@@ -62,7 +62,8 @@ pub(crate) fn shown_ports(ports: &[PortConfig]) -> String {
     let mut runs: Vec<(Protocol, [i64; 2], [i64; 2])> = Vec::new();
     for (protocol, published, target) in ports {
         match runs.last_mut() {
-            // Within a run, the target ports count up with the published ports, or are all the same.
+            // Within a run, the target ports count up with the published ports, or are all the
+            // same.
             Some((of_run, outer, inner))
                 if *of_run == protocol
                     && published == outer[1] + 1

@@ -8,7 +8,8 @@ use shoal_wire::docker::service::{
     Global, Replicated, ReplicatedJob, ServiceMode, ServiceSpec, UpdateConfig,
 };
 
-/// The mode of a new service. As with `docker`, all tasks of a job run at once unless `--max-concurrent` follows.
+/// The mode of a new service. As with `docker`, all tasks of a job run at once unless
+/// `--max-concurrent` follows.
 pub(super) fn first(mode: Mode, flags: &SpecFlags) -> Result<ServiceMode> {
     let mode = match (mode, &flags.settings.schedule) {
         (Mode::Replicated, Some(_)) => Mode::ReplicatedJob,
@@ -48,7 +49,8 @@ pub(crate) fn of(spec: &ServiceSpec) -> (&'static str, Option<u64>) {
     }
 }
 
-/// Like [`scale`], but refuses a number that the autoscaler would overrule. It does not overrule a stop or a start.
+/// Like [`scale`], but refuses a number that the autoscaler would overrule. It does not overrule a
+/// stop or a start.
 pub(crate) fn scale_by_hand(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
     if spec.shoal.autoscale.replicas.is_some() && replicas > 0 && of(spec).1 != Some(0) {
         let name = &spec.name;

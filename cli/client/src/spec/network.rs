@@ -1,4 +1,5 @@
-//! Converts the flags of `network create`, and the network options of services and containers, to the API's objects.
+//! Converts the flags of `network create`, and the network options of services and containers, to
+//! the API's objects.
 
 use super::parse;
 use crate::args::network::{ConnectArgs, CreateArgs, EndpointFlags};
@@ -179,7 +180,8 @@ fn set_flags(
     Ok(())
 }
 
-/// The networks of a container: the mode, which is the first, and the settings in each that a user has made.
+/// The networks of a container: the mode, which is the first, and the settings in each that a user
+/// has made.
 pub(crate) struct ContainerNetworks {
     pub(crate) mode: String,
     pub(crate) endpoints: Vec<(String, EndpointSettings)>,

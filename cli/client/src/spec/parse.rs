@@ -151,7 +151,8 @@ pub(crate) fn time(flag: &str, text: Option<&str>) -> Result<Option<String>> {
 }
 
 /// The ports of `--publish`, one or, from a range, several:
-/// `published=8080,target=80,protocol=tcp,mode=host,addr=10.0.0.0/8,allow=10.0.0.0/8`, or `8000-8010:80-90/tcp`.
+/// `published=8080,target=80,protocol=tcp,mode=host,addr=10.0.0.0/8,allow=10.0.0.0/8`, or
+/// `8000-8010:80-90/tcp`.
 pub(crate) fn service_ports(text: &str) -> Result<Vec<PortConfig>> {
     if text.contains('=') {
         return Ok(vec![long_port(text)?]);

@@ -1,5 +1,5 @@
-//! The `-rm` flags. Each takes whatever names its thing, also the value of its `-add` flag, and fails if that matches
-//! nothing. Removals come before additions.
+//! The `-rm` flags. Each takes whatever names its thing, also the value of its `-add` flag, and
+//! fails if that matches nothing. Removals come before additions.
 
 use super::endpoint::NetworkIds;
 use super::{network, parse, route};
@@ -58,7 +58,8 @@ impl Flag<'_> {
         Ok(())
     }
 
-    /// Removes labels of a spec. `inspect` shows Shoal's own settings as labels, so those are removed by that name too.
+    /// Removes labels of a spec. `inspect` shows Shoal's own settings as labels, so those are
+    /// removed by that name too.
     pub(crate) fn remove_labels<T: HasSettings>(
         self,
         spec: &mut T,
@@ -76,8 +77,8 @@ impl Flag<'_> {
         self.remove_as(list, |text| Ok(text.to_owned()), names)
     }
 
-    /// `spelled` writes a value of the flag as `names` would. A value removes all things that have it as their first
-    /// name. If there are none, it is tried as their second name, and so on.
+    /// `spelled` writes a value of the flag as `names` would. A value removes all things that have
+    /// it as their first name. If there are none, it is tried as their second name, and so on.
     fn remove_as<T>(
         self,
         list: &mut Vec<T>,
@@ -237,8 +238,8 @@ fn hosts(container: &mut ContainerSpec, given: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// A single number is a target, as in Docker, or else a published port. The protocol and the mode that are assumed
-/// for a value without them count only where they tell two ports apart.
+/// A single number is a target, as in Docker, or else a published port. The protocol and the mode
+/// that are assumed for a value without them count only where they tell two ports apart.
 fn ports(spec: &mut ServiceSpec, given: &[String]) -> Result<()> {
     let present = spec.ports().to_vec();
     let mut gone = Vec::new();

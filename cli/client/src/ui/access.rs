@@ -1,5 +1,5 @@
-//! Who may talk to the server. Loopback is no protection: other users, containers in the host's network, and every site
-//! that the browser shows can all send requests there.
+//! Who may talk to the server. Loopback is no protection: other users, containers in the host's
+//! network, and every site that the browser shows can all send requests there.
 
 use super::answer::Failure;
 use hyper::header::{AUTHORIZATION, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
@@ -11,7 +11,8 @@ use subtle::ConstantTimeEq as _;
 /// The server's address and its secrets, which live only as long as the process.
 pub(super) struct Access {
     host: String,
-    /// The one code that has not been used. It is part of an address, and so ends up in the browser's history.
+    /// The one code that has not been used. It is part of an address, and so ends up in the
+    /// browser's history.
     code: RefCell<String>,
     /// Not a cookie: those ignore ports, so every other server on 127.0.0.1 would get it.
     token: String,
@@ -22,13 +23,14 @@ impl Access {
         Self { host: address.to_string(), code: RefCell::new(secret()), token: secret() }
     }
 
-    /// The address that logs a browser in. A fragment is sent to no server, and is never part of a `Referer`.
+    /// The address that logs a browser in. A fragment is sent to no server, and is never part of a
+    /// `Referer`.
     pub(super) fn link(&self) -> String {
         format!("http://{}/#code={}", self.host, self.code.borrow())
     }
 
-    /// Refuses what another site has made the browser send. With a name of its own that resolves to loopback, such a
-    /// site is its own origin, and only `Host` tells.
+    /// Refuses what another site has made the browser send. With a name of its own that resolves to
+    /// loopback, such a site is its own origin, and only `Host` tells.
     pub(super) fn check_origin(&self, method: &Method, headers: &HeaderMap) -> Result<(), Failure> {
         let origin = format!("http://{}", self.host);
         let only_reads =
@@ -51,7 +53,8 @@ impl Access {
         Ok(&self.token)
     }
 
-    /// A script can't add headers to a web socket, so there the token is among the protocols that it offers.
+    /// A script can't add headers to a web socket, so there the token is among the protocols that
+    /// it offers.
     pub(super) fn check_token(&self, headers: &HeaderMap) -> Result<(), Failure> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("");
         let mut offered = text(SEC_WEBSOCKET_PROTOCOL).split(',');

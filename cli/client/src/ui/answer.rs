@@ -10,7 +10,8 @@ use serde::Serialize;
 use shoal_model::error::chain;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, ErrorCode};
 
-/// Names, labels and log lines are hostile. If one ever became markup, it could neither run nor send anything away.
+/// Names, labels and log lines are hostile. If one ever became markup, it could neither run nor
+/// send anything away.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
     img-src 'self' data:; font-src 'self'; connect-src 'self'; base-uri 'none'; \
     form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
@@ -21,7 +22,8 @@ const HEADERS: [(&str, &str); 6] = [
     ("referrer-policy", "no-referrer"),
     ("cross-origin-opener-policy", "same-origin"),
     ("cross-origin-resource-policy", "same-origin"),
-    // Logs and settings must not stay on the disk, and the next server on this port may have other files.
+    // Logs and settings must not stay on the disk, and the next server on this port may have other
+    // files.
     ("cache-control", "no-store"),
 ];
 
@@ -54,7 +56,8 @@ impl Failure {
         Self { needs_login: true, ..Self::new(StatusCode::UNAUTHORIZED, message) }
     }
 
-    /// For a request that changes something: a daemon that went away without an answer may have carried it out.
+    /// For a request that changes something: a daemon that went away without an answer may have
+    /// carried it out.
     pub(super) fn of_write(error: CliError) -> Self {
         match error {
             CliError::Protocol(_) => Self { code: ErrorCode::OutcomeUnknown, ..error.into() },

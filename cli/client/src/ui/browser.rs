@@ -9,7 +9,8 @@ use tempfile::NamedTempFile;
 /// How long a browser may take to start and read the file.
 const START_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Does nothing without a desktop, and for root, as whom no browser should run. The link was printed anyway.
+/// Does nothing without a desktop, and for root, as whom no browser should run. The link was
+/// printed anyway.
 pub(super) async fn open(link: &str) {
     let Some(opener) = opener(std::env::consts::OS, |name| variable(name).is_some()) else {
         return;
@@ -23,7 +24,8 @@ pub(super) async fn open(link: &str) {
     }
 }
 
-/// The program that opens a file on the user's desktop, if there is one. `is_set` looks at a variable.
+/// The program that opens a file on the user's desktop, if there is one. `is_set` looks at a
+/// variable.
 fn opener(system: &str, is_set: impl Fn(&str) -> bool) -> Option<&'static str> {
     match system {
         // Whoever is logged in over ssh does not see the Mac's screen.
@@ -32,7 +34,8 @@ fn opener(system: &str, is_set: impl Fn(&str) -> bool) -> Option<&'static str> {
     }
 }
 
-/// Every user can read a command line, and could use the code first. So the browser gets a private file that leads on.
+/// Every user can read a command line, and could use the code first. So the browser gets a private
+/// file that leads on.
 fn start(opener: &str, link: &str) -> io::Result<NamedTempFile> {
     // A browser from a snap has a `/tmp` of its own, and can't read hidden files.
     let dir = std::env::home_dir().unwrap_or_else(std::env::temp_dir);

@@ -1,10 +1,10 @@
 //! The dashboard's server: serves the page, and passes its requests on to the daemon.
 //!
-//! `shoal ui` runs it on loopback (`loopback`), and a manager's daemon on the access port (`port`). They differ only in
-//! how a browser logs in, and share `routes`.
+//! `shoal ui` runs it on loopback (`loopback`), and a manager's daemon on the access port (`port`).
+//! They differ only in how a browser logs in, and share `routes`.
 //!
-//! *Absent:* state, and decisions about rights. `access` decides who may talk to this server; what that party may then
-//! do is up to the daemon. docs/reference/dashboard.md has the protocol.
+//! *Absent:* state, and decisions about rights. `access` decides who may talk to this server; what
+//! that party may then do is up to the daemon. docs/reference/dashboard.md has the protocol.
 
 mod access;
 mod answer;
@@ -93,8 +93,8 @@ async fn print_port_link(client: &Client) -> Result<()> {
     print(&format!("{}\n", printable(&url, usize::MAX)))
 }
 
-/// The link at `authority`, which this computer is known to reach. `None` if it has the port's name, for which browsers
-/// trust the certificate.
+/// The link at `authority`, which this computer is known to reach. `None` if it has the port's
+/// name, for which browsers trust the certificate.
 fn led_to(url: &str, authority: &str) -> Option<String> {
     let (origin, rest) = url.split_once("/#")?;
     Link::parse(origin)?.authority.parse::<SocketAddr>().ok()?;

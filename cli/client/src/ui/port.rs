@@ -1,6 +1,7 @@
 //! The dashboard's server inside of a manager's daemon, for the access port.
 //!
-//! The port checks origins and logins. Nothing here may read a file or a variable of the machine, or print.
+//! The port checks origins and logins. Nothing here may read a file or a variable of the machine,
+//! or print.
 
 use super::answer::{self, Answer, Failure};
 use super::files::{self, PageFiles};
@@ -12,7 +13,8 @@ use futures_util::future::BoxFuture;
 use hyper::{Request, StatusCode};
 use shoal_wire::v1::limit::Limit;
 
-/// Answers one request of a browser. `connect` leads to the API with that browser's login, if it has one.
+/// Answers one request of a browser. `connect` leads to the API with that browser's login, if it
+/// has one.
 pub fn serve_page(
     files: PageFiles,
     request: Request<Body>,

@@ -1,4 +1,5 @@
-//! What the server answers to a browser that has logged in. `shoal ui` and the access port share it.
+//! What the server answers to a browser that has logged in. `shoal ui` and the access port share
+//! it.
 
 use super::answer::{self, Answer, Failure};
 use super::socket::{SocketBackend, Sockets};
@@ -94,7 +95,8 @@ impl Routes {
     }
 }
 
-/// Whether a path of Docker's API is about what one engine holds. That is always the engine of the context's machine.
+/// Whether a path of Docker's API is about what one engine holds. That is always the engine of the
+/// context's machine.
 fn is_of_machine(target: &str) -> bool {
     let mut segments = target.split(['/', '?']);
     let is_version = |segment: &&str| segment.starts_with("v1.");
@@ -105,7 +107,8 @@ fn is_of_machine(target: &str) -> bool {
     )
 }
 
-/// Copies headers by name. So the page can't lift its limit, and a daemon can neither redirect it nor set a cookie.
+/// Copies headers by name. So the page can't lift its limit, and a daemon can neither redirect it
+/// nor set a cookie.
 async fn forward(mut call: Call, request: Request<Body>) -> crate::error::Result<Answer> {
     let (head, body) = request.into_parts();
     if let Some(kind) = head.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()) {

@@ -22,7 +22,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
 
 const SOCKETS_MAX: usize = 128;
-/// Output is gathered for this long after each message. A page pays for each message, and a log has one per line.
+/// Output is gathered for this long after each message. A page pays for each message, and a log has
+/// one per line.
 const MESSAGE_PERIOD: Duration = Duration::from_millis(10);
 /// With this much gathered, no more is read until it is sent.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
@@ -56,7 +57,8 @@ impl Sockets {
         Self(Arc::new(Semaphore::new(SOCKETS_MAX)))
     }
 
-    /// Accepts before the daemon is asked, because a browser does not tell the page why a handshake has failed.
+    /// Accepts before the daemon is asked, because a browser does not tell the page why a handshake
+    /// has failed.
     pub(super) fn accept(
         &self,
         request: Request<Body>,
@@ -99,7 +101,8 @@ impl Socket {
             Err(failure) => self.notify(&Notice::Error(failure)),
         }
         self.frames.close(CloseReason::Normal);
-        // Closing with unread input would reset the connection, and the browser could lose the last notice.
+        // Closing with unread input would reset the connection, and the browser could lose the last
+        // notice.
         if self.flush().await.and(self.io.shutdown().await.ok()).is_some() {
             let mut sink = tokio::io::sink();
             drop(timeout(CLOSE_TIME_MAX, tokio::io::copy(&mut self.io, &mut sink)).await);
@@ -130,7 +133,8 @@ impl Socket {
                 },
                 () = sleep_until(due), if !gathered.is_empty() => {
                     self.frames.send(&std::mem::take(&mut gathered));
-                    // A page that does not keep up slows the daemon's stream down, and fills no memory here.
+                    // A page that does not keep up slows the daemon's stream down, and fills no
+                    // memory here.
                     if self.flush().await.is_none() {
                         return Ok(None);
                     }

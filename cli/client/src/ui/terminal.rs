@@ -23,8 +23,8 @@ use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 const SHELL: [&str; 3] = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
-/// Ctrl-U and Ctrl-D. An exec outlives its client, so each closed tab would leave a shell behind. These keys end an idle
-/// one, and do not interrupt a command that is at work.
+/// Ctrl-U and Ctrl-D. An exec outlives its client, so each closed tab would leave a shell behind.
+/// These keys end an idle one, and do not interrupt a command that is at work.
 const LEAVE: &[u8] = b"\x15\x04";
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// Messages of the page that wait for the program.
@@ -149,7 +149,8 @@ async fn type_in(
     let bytes = stream::poll_fn(move |context| input.poll_recv(context)).map(io::Result::Ok);
     let codec = LinesCodec::new_with_max_length(LINE_BYTES_MAX);
     let mut lines = FramedRead::new(StreamReader::new(bytes), codec);
-    // Everything here fails if the program has just ended. The end of its output tells the page of that.
+    // Everything here fails if the program has just ended. The end of its output tells the page of
+    // that.
     while let Some(Ok(line)) = lines.next().await
         && let Ok(line) = serde_json::from_str(&line)
     {

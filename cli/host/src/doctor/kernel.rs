@@ -98,7 +98,8 @@ fn wireguard(root: &Path, is_in_kernel: bool) -> Finding {
     }
 }
 
-/// The modules that are built in or can be loaded. Each line of these lists starts with a path such as `fs/a-b.ko.xz`.
+/// The modules that are built in or can be loaded. Each line of these lists starts with a path such
+/// as `fs/a-b.ko.xz`.
 fn listed_modules(root: &Path, release: &str) -> Option<BTreeSet<String>> {
     let read = |name| read_to_string(root.join("lib/modules").join(release).join(name)).ok();
     let lists = read("modules.dep")? + &read("modules.builtin")?;
@@ -153,7 +154,8 @@ mod tests {
     const BUILT_IN: &str = "lib/modules/6.1.0-1/modules.builtin";
     const UNIFIED: &str = "sys/fs/cgroup/cgroup.controllers";
 
-    /// Checks a healthy machine with these files changed; `None` removes one. Returns what is not `ok`.
+    /// Checks a healthy machine with these files changed; `None` removes one. Returns what is not
+    /// `ok`.
     fn unusual(changes: &[(&str, Option<&[u8]>)]) -> Vec<(Status, String)> {
         let root = tempfile::tempdir().unwrap();
         let write = |path: &str, content: &[u8]| {

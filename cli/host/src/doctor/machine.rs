@@ -1,4 +1,5 @@
-//! Checks this machine's disk, clock, ports and certificate, and looks for a Docker. No daemon is needed.
+//! Checks this machine's disk, clock, ports and certificate, and looks for a Docker. No daemon is
+//! needed.
 
 use super::setup::DaemonSetup;
 use nix::sys::statfs::{FUSE_SUPER_MAGIC, NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, statfs};
@@ -13,7 +14,8 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-/// The kernel's estimate of the clock's error stops here while nothing adjusts the clock. `timedatectl` uses it too.
+/// The kernel's estimate of the clock's error stops here while nothing adjusts the clock.
+/// `timedatectl` uses it too.
 const UNSYNCHRONISED_ERROR_US: libc::c_long = 16_000_000;
 /// How far the clocks of two nodes may differ.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
@@ -68,7 +70,8 @@ pub(super) fn clock() -> Finding {
     Check::Clock.warning(message, SET_CLOCK)
 }
 
-/// Whether the ports of a cluster are free. A member has those that can be set already, also while its daemon is stopped.
+/// Whether the ports of a cluster are free. A member has those that can be set already, also while
+/// its daemon is stopped.
 pub(super) fn ports(setup: &DaemonSetup) -> Vec<Finding> {
     let of_probes = probe_port(setup);
     if setup.is_member {
@@ -89,7 +92,8 @@ pub(super) fn ports(setup: &DaemonSetup) -> Vec<Finding> {
     Check::Ports.ok_unless(taken.chain(of_probes).collect(), format!("UDP {all} are free"))
 }
 
-/// Whether a program has the port of the probes at all addresses, as a second WireGuard interface often does.
+/// Whether a program has the port of the probes at all addresses, as a second WireGuard interface
+/// often does.
 fn probe_port(setup: &DaemonSetup) -> Option<Finding> {
     // A node has the port only at its mesh address, which is no obstacle to a socket at this one.
     if !is_taken(SocketAddr::from(([127, 0, 0, 254], PROBE_PORT))) {
@@ -126,7 +130,8 @@ pub(super) fn docker(setup: &DaemonSetup) -> Finding {
     }
 }
 
-/// The programs that only some uses of volumes need. Their lack is no problem before such a use, which then names it.
+/// The programs that only some uses of volumes need. Their lack is no problem before such a use,
+/// which then names it.
 pub(super) fn programs() -> Finding {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let state = |program: &str, package: &str, purpose: &str| {

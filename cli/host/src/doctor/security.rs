@@ -7,7 +7,8 @@ use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{Firewall, ListenPort};
 use std::path::Path;
 
-/// Checks the ports of the cluster. The daemon's own warnings name the published ports that are closed.
+/// Checks the ports of the cluster. The daemon's own warnings name the published ports that are
+/// closed.
 pub(super) fn firewall(setup: &DaemonSetup) -> Vec<Finding> {
     let firewall = match Firewall::read() {
         Ok(firewall) => firewall,

@@ -1,4 +1,5 @@
-//! The files of an installation, and where they go. A package and `shoal install` have the same ones.
+//! The files of an installation, and where they go. A package and `shoal install` have the same
+//! ones.
 
 use clap_complete::Shell;
 use shoal_atomic_file::Durability;

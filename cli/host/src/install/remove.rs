@@ -72,7 +72,8 @@ async fn stop(changes: &mut Changes, data_root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Stops the daemon as a shutdown does. It takes a plain stop for a restart, and would leave the node in service.
+/// Stops the daemon as a shutdown does. It takes a plain stop for a restart, and would leave the
+/// node in service.
 fn stop_daemon() -> Result<()> {
     let announce = ["systemctl", "kill", "--kill-who=main", "--signal=SIGPWR", UNIT];
     // That fails if the daemon is between two starts, and then there is nobody to tell.
@@ -131,7 +132,8 @@ fn remove_files(changes: &mut Changes, layout: &Layout) -> Result<()> {
         let stop = || system::run(&["systemctl", "stop", CONTAINERS_UNIT]);
         changes.make(format!("stop {CONTAINERS_UNIT}"), stop)?;
     }
-    // The binary goes last, since an interrupted run needs it. `shoal machine` may have left the other two.
+    // The binary goes last, since an interrupted run needs it. `shoal machine` may have left the
+    // other two.
     let binary = layout.binary_path();
     let left = ["new", "previous"].map(|suffix| binary.with_extension(suffix));
     remove_each(changes, left.into_iter().chain([binary])).map(drop)
@@ -152,8 +154,8 @@ fn remove_each(changes: &mut Changes, paths: impl Iterator<Item = PathBuf>) -> R
     Ok(!found.is_empty())
 }
 
-/// Deletes a directory, or empties it if it is a mount point or a link. What is mounted below it, such as a volume on
-/// a file server, is unmounted and keeps its content.
+/// Deletes a directory, or empties it if it is a mount point or a link. What is mounted below it,
+/// such as a volume on a file server, is unmounted and keeps its content.
 fn remove_tree(changes: &mut Changes, path: &str) -> Result<()> {
     let Ok(dir) = std::fs::canonicalize(path) else { return Ok(()) };
     let table = std::fs::read_to_string("/proc/self/mounts");

@@ -33,7 +33,8 @@ pub(crate) fn install(args: &InstallArgs, grammar: clap::Command) -> Result<()> 
         changes.make("reload systemd", || system::run(&["systemctl", "daemon-reload"]))?;
     }
     if !args.dry_run && !unit.is_active {
-        // These fail where the network manager is absent or does not run, and it then reads the files when it starts.
+        // These fail where the network manager is absent or does not run, and it then reads the
+        // files when it starts.
         drop(system::run(&["networkctl", "reload"]));
         drop(system::run(&["nmcli", "general", "reload", "conf"]));
     }

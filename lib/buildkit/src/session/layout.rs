@@ -34,7 +34,8 @@ struct IndexEntry {
     annotations: Option<BTreeMap<String, String>>,
 }
 
-/// The digest of the image with this tag in an OCI layout. Without a tag: of its only image, or of `latest`.
+/// The digest of the image with this tag in an OCI layout. Without a tag: of its only image, or of
+/// `latest`.
 pub fn top_of(dir: &Path, tag: Option<&str>) -> Option<String> {
     let index = Root::open(dir).ok()?.read(Path::new("index.json"), DOCUMENT_BYTES_MAX).ok()??;
     let Index { manifests, .. } = serde_json::from_slice(&index).ok()?;
@@ -53,7 +54,8 @@ fn blob_path(digest: &str) -> Result<(Digest, PathBuf)> {
     Ok((digest, path))
 }
 
-/// Opens a blob. The layout is untrusted, so links are resolved inside it, and only regular files are read.
+/// Opens a blob. The layout is untrusted, so links are resolved inside it, and only regular files
+/// are read.
 fn open_blob(dir: &Path, path: &Path) -> io::Result<std::fs::File> {
     let Some(node) = Root::open(dir)?.follow(path)?.filter(Node::is_file) else {
         let text = format!("`{}` is not a regular file inside `{}`", path.display(), dir.display());
@@ -120,8 +122,8 @@ fn write_index(dir: &Path, digest: &Digest, size: u64) -> io::Result<()> {
     let blobs = dir.join("blobs");
     sync_dir(&blobs.join(digest.algorithm().name()))?;
     sync_dir(&blobs)?;
-    // Two builds may export to the same layout, but `replace` allows only one writer. A failure to lock is ignored,
-    // because some file systems have no locks.
+    // Two builds may export to the same layout, but `replace` allows only one writer. A failure to
+    // lock is ignored, because some file systems have no locks.
     let turn = std::fs::File::open(dir)?;
     drop(turn.lock());
     let top = IndexEntry {

@@ -16,7 +16,8 @@ use std::io;
 /// Names and values of the extended attributes of one file.
 pub(super) const XATTRS_BYTES_MAX: usize = 1 << 20;
 
-/// The starts of the names that travel. Others, such as SELinux labels, belong to the machine or its file system.
+/// The starts of the names that travel. Others, such as SELinux labels, belong to the machine or
+/// its file system.
 const TRAVELLING: [&[u8]; 5] =
     [b"user.", b"trusted.", b"system.posix_acl_", b"security.capability", b"security.NTACL"];
 
@@ -36,8 +37,8 @@ impl Attributes {
         Ok(Self { mode, uid, gid, mtime: mtime(&node.stat), xattrs: xattrs(&c_path(node)?)? })
     }
 
-    /// Changes only what differs. The order matters: a new owner clears capabilities and the set-user-ID bit, and an
-    /// ACL changes the mode.
+    /// Changes only what differs. The order matters: a new owner clears capabilities and the
+    /// set-user-ID bit, and an ACL changes the mode.
     pub(super) fn apply(&self, node: &Node) -> io::Result<()> {
         if (node.stat.st_uid, node.stat.st_gid) != (self.uid, self.gid) {
             let uid = Some(self.uid.into());

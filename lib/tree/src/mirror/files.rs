@@ -59,7 +59,8 @@ pub(super) fn next_data(file: &File, from: u64) -> io::Result<Option<u64>> {
     seek(file, from, Whence::SeekData)
 }
 
-/// The first offset from `from` on that is in a hole or at the end; `None` if the file ends earlier.
+/// The first offset from `from` on that is in a hole or at the end; `None` if the file ends
+/// earlier.
 pub(super) fn next_hole(file: &File, from: u64) -> io::Result<Option<u64>> {
     seek(file, from, Whence::SeekHole)
 }

@@ -1,7 +1,7 @@
 //! What the source's side knows about the destination.
 //!
-//! All of it is an optimisation: a file that is not known is copied anew. Of the names of one file in the destination at
-//! most one is known, so a change in place never alters another known file.
+//! All of it is an optimisation: a file that is not known is copied anew. Of the names of one file
+//! in the destination at most one is known, so a change in place never alters another known file.
 
 use super::step::Digest;
 use nix::sys::stat::FileStat;
@@ -12,8 +12,9 @@ use std::time::{Duration, SystemTime};
 const KNOWN_BYTES_MAX: usize = 256 << 20;
 /// The memory of a name in a map, on top of its text.
 const ENTRY_BYTES: usize = 192;
-/// A file's change time proves nothing while it is younger than this. The kernel's clock for files is coarse, some file
-/// systems count in seconds, and a write sets the time before it changes the data.
+/// A file's change time proves nothing while it is younger than this. The kernel's clock for files
+/// is coarse, some file systems count in seconds, and a write sets the time before it changes the
+/// data.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 pub(super) type Directory = BTreeMap<Vec<u8>, Known>;
@@ -29,7 +30,8 @@ pub(super) enum Known {
     },
 }
 
-/// Tells the versions of a file apart. Unlike the modification time, a task can't set the change time.
+/// Tells the versions of a file apart. Unlike the modification time, a task can't set the change
+/// time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
     inode: (u64, u64),

@@ -1,4 +1,5 @@
-//! Passes between two directories of this machine. Bytes are compared directly, which is quicker than any digest.
+//! Passes between two directories of this machine. Bytes are compared directly, which is quicker
+//! than any digest.
 
 use super::known::Directory;
 use super::pass::{Limits, Pass, Summary};

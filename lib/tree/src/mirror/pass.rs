@@ -15,7 +15,8 @@ const SETTLED_BYTES: u64 = 1 << 20;
 pub enum Pass {
     /// The source may change, so the copy may be torn.
     Early,
-    /// All writers are frozen or stopped, so the copy is exact. A change that the pass notices is an error.
+    /// All writers are frozen or stopped, so the copy is exact. A change that the pass notices is
+    /// an error.
     Last,
 }
 

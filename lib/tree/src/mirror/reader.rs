@@ -1,13 +1,15 @@
 //! Turns a tree into steps, and leaves out what the destination is known to have.
 //!
-//! A file is skipped only if its [`Stamp`] is the one that an earlier pass saw *before* it read the file. That is sound
-//! if every change which that read could have missed moves the stamp:
+//! A file is skipped only if its [`Stamp`] is the one that an earlier pass saw *before* it read the
+//! file. That is sound if every change which that read could have missed moves the stamp:
 //!
-//! * A write sets the change time first. One that had begun before the stamp was taken holds the inode's lock, for which
-//!   the search for holes or the read itself waits. Direct I/O without that lock has ended once the stamp is settled.
-//! * A write through a shared mapping sets the time only when it faults, and a dirty page does not fault. So the file's
-//!   pages are written back between stamp and read, which protects them again.
-//! * On other file systems than [`STAMPED`], such as tmpfs, that protects nothing. There each pass reads every file.
+//! * A write sets the change time first. One that had begun before the stamp was taken holds the
+//!   inode's lock, for which the search for holes or the read itself waits. Direct I/O without that
+//!   lock has ended once the stamp is settled.
+//! * A write through a shared mapping sets the time only when it faults, and a dirty page does not
+//!   fault. So the file's pages are written back between stamp and read, which protects them again.
+//! * On other file systems than [`STAMPED`], such as tmpfs, that protects nothing. There each pass
+//!   reads every file.
 
 use super::attributes::Attributes;
 use super::files::{self, DEPTH_MAX, NAMES_BYTES_MAX, unsupported};
@@ -31,7 +33,8 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 const STAMPED: [FsType; 3] = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC];
-/// The wait between two attempts to open a file on which a task has a lease. The kernel ends the lease in time.
+/// The wait between two attempts to open a file on which a task has a lease. The kernel ends the
+/// lease in time.
 const LEASE_PAUSE: Duration = Duration::from_millis(10);
 
 /// Where the steps go.
@@ -39,7 +42,8 @@ pub(super) trait Target {
     /// Takes any step but a piece.
     fn step(&mut self, step: Step) -> io::Result<()>;
 
-    /// Takes a piece of the open file. Returns whether it was missing, and its digest if that was computed.
+    /// Takes a piece of the open file. Returns whether it was missing, and its digest if that was
+    /// computed.
     fn piece(
         &mut self,
         offset: u64,

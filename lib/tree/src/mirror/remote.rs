@@ -1,9 +1,9 @@
 //! Passes over a stream, in two round trips each.
 //!
-//! 1. The sender names the pass that it completed last. If the receiver's last pass was another, it answers with its
-//!    own tree as steps without content, so that the sender knows what is there.
-//! 2. The sender sends its steps. The receiver reads back every piece of a changed file, sent or not, and compares it
-//!    with the sender's digest. It syncs, and confirms.
+//! 1. The sender names the pass that it completed last. If the receiver's last pass was another, it
+//!    answers with its own tree as steps without content, so that the sender knows what is there.
+//! 2. The sender sends its steps. The receiver reads back every piece of a changed file, sent or
+//!    not, and compares it with the sender's digest. It syncs, and confirms.
 
 use super::files::{self, DEPTH_MAX, invalid};
 use super::known::{self, Directory, Known, Room};
@@ -36,7 +36,8 @@ enum Answer {
     Synced,
 }
 
-/// The source's side. Keep it between passes, also if their streams differ: it knows which files need no reading.
+/// The source's side. Keep it between passes, also if their streams differ: it knows which files
+/// need no reading.
 #[derive(Debug)]
 pub struct Sender {
     root: PathBuf,
@@ -56,7 +57,8 @@ impl Sender {
         Self { root, previous: None }
     }
 
-    /// Returns once the receiver has verified and synced the pass. `limits` don't end a call that blocks on the stream.
+    /// Returns once the receiver has verified and synced the pass. `limits` don't end a call that
+    /// blocks on the stream.
     pub fn pass(
         &mut self,
         stream: &mut dyn Stream,
@@ -85,12 +87,14 @@ impl Sender {
 }
 
 impl Receiver {
-    /// The directory exists, and its path is trusted. Its content is used where it equals the source's.
+    /// The directory exists, and its path is trusted. Its content is used where it equals the
+    /// source's.
     pub fn new(root: PathBuf) -> Self {
         Self { root, previous: None }
     }
 
-    /// Receives one pass, and returns once that is verified and synced. After an error, close the stream.
+    /// Receives one pass, and returns once that is verified and synced. After an error, close the
+    /// stream.
     pub fn pass(&mut self, stream: &mut dyn Stream, limits: &Limits) -> io::Result<Pass> {
         let mut wire = Wire::new(stream, false);
         let begin: Begin = wire.receive()?;
@@ -114,7 +118,8 @@ impl Receiver {
     }
 }
 
-/// Reads the receiver's steps up to the end of a directory. A receiver that lies harms only its own copy.
+/// Reads the receiver's steps up to the end of a directory. A receiver that lies harms only its own
+/// copy.
 fn read_listing(
     wire: &mut Wire<'_>,
     room: &mut Room,

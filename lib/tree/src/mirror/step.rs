@@ -3,10 +3,12 @@
 use super::attributes::Attributes;
 use serde::{Deserialize, Serialize};
 
-/// A file's content is cut at its holes and at multiples of this size. A piece travels whole or not at all.
+/// A file's content is cut at its holes and at multiples of this size. A piece travels whole or not
+/// at all.
 pub(super) const PIECE_BYTES_MAX: usize = 32 << 10;
 
-/// The root is open at the start, and its `Leave` is the last step. A name that no step mentions is removed.
+/// The root is open at the start, and its `Leave` is the last step. A name that no step mentions is
+/// removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Step {
     Enter(Vec<u8>),
@@ -30,7 +32,8 @@ pub(super) enum Step {
         name: Vec<u8>,
         is_new: bool,
     },
-    /// Pieces come in ascending order, and what lies between them is a hole. If it `is_sent`, the bytes follow.
+    /// Pieces come in ascending order, and what lies between them is a hole. If it `is_sent`, the
+    /// bytes follow.
     Piece {
         offset: u64,
         length: u32,

@@ -182,7 +182,8 @@ fn a_write_through_a_page_that_was_dirty_already_arrives() {
         // SAFETY: the page is mapped for writing.
         let write = |value: u8| unsafe { page.cast::<u8>().write_volatile(value) };
         write(1);
-        // No early pass may run before the stamp is old: the copies would then sync the page to the disk.
+        // No early pass may run before the stamp is old: the copies would then sync the page to the
+        // disk.
         let stamp = super::known::Stamp::of(&nix::sys::stat::fstat(&file).unwrap());
         while !stamp.is_settled(SystemTime::now()) {
             std::thread::sleep(Duration::from_millis(50));

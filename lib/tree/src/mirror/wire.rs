@@ -1,4 +1,5 @@
-//! Frames on a stream: `u32 LE length | value`, in the model's codec. A piece that is sent is followed by its bytes.
+//! Frames on a stream: `u32 LE length | value`, in the model's codec. A piece that is sent is
+//! followed by its bytes.
 
 use super::attributes::XATTRS_BYTES_MAX;
 use super::files::invalid;
@@ -11,7 +12,8 @@ use std::io::{self, BufReader, Read, Write};
 const FRAME_BYTES_MAX: usize = 2 * XATTRS_BYTES_MAX;
 /// The memory of a decoded frame, by the codec's generous estimate.
 const DECODED_BYTES_MAX: usize = 16 * FRAME_BYTES_MAX;
-/// Frames wait until they stand for this many bytes. Pieces that are not sent count too, as the peer verifies them.
+/// Frames wait until they stand for this many bytes. Pieces that are not sent count too, as the
+/// peer verifies them.
 const BATCH_BYTES: usize = 256 << 10;
 
 /// A connection to the other side.
@@ -19,7 +21,8 @@ pub trait Stream: Read + Write {}
 
 impl<T: Read + Write> Stream for T {}
 
-/// The stream during one pass. The sides take turns, so reading ahead takes nothing from the next pass.
+/// The stream during one pass. The sides take turns, so reading ahead takes nothing from the next
+/// pass.
 pub(super) struct Wire<'a> {
     stream: BufReader<&'a mut dyn Stream>,
     batch: Vec<u8>,

@@ -1,4 +1,5 @@
-//! Carries out steps in the destination. The steps are hostile, and so is what earlier ones have left there.
+//! Carries out steps in the destination. The steps are hostile, and so is what earlier ones have
+//! left there.
 
 use super::attributes::Attributes;
 use super::files::{self, DEPTH_MAX, NAMES_BYTES_MAX, invalid};
@@ -29,7 +30,8 @@ const SHARE_RANGES_MAX: u64 = 16_384;
 /// One pass over the destination.
 pub(super) struct Writer<'a> {
     limits: &'a Limits,
-    /// The root, if the pass ends with a sync. It is opened early, so that the sync reports all failed writes.
+    /// The root, if the pass ends with a sync. It is opened early, so that the sync reports all
+    /// failed writes.
     to_sync: Option<File>,
     /// The open directories, the root first. Empty once the pass is complete.
     levels: Vec<Level>,
@@ -128,7 +130,8 @@ impl<'a> Writer<'a> {
         self.write(offset, data).map(|()| true)
     }
 
-    /// Gives the open file the blocks of `source`. Returns `false` if the file system can't, or the source has shrunk.
+    /// Gives the open file the blocks of `source`. Returns `false` if the file system can't, or the
+    /// source has shrunk.
     pub(super) fn share(&mut self, source: &File, size: u64) -> io::Result<bool> {
         if !self.can_share || size == 0 {
             return Ok(false);
@@ -176,7 +179,8 @@ impl<'a> Writer<'a> {
         Ok(level.ahead.pop_if(|old| old.as_slice() == name).is_some())
     }
 
-    /// Goes on to `name`. Returns the file that is there if it `fits`, and otherwise makes room for a new one.
+    /// Goes on to `name`. Returns the file that is there if it `fits`, and otherwise makes room for
+    /// a new one.
     fn claim(&mut self, name: &[u8], fits: &dyn Fn(&Node) -> bool) -> io::Result<Option<Node>> {
         if self.advance(name)? {
             if let Some(node) = files::child(self.dir()?, name)?.filter(fits) {

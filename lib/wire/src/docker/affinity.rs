@@ -9,7 +9,8 @@ objects! {
         /// The other service's name.
         service: String,
     } omitempty {
-        /// The node label whose values are the places, such as `zone`. Without it, each node is a place.
+        /// The node label whose values are the places, such as `zone`. Without it, each node is a
+        /// place.
         by: Option<String>,
         /// Makes it a preference. Otherwise it is a rule, and a task waits rather than break it.
         prefer: bool,

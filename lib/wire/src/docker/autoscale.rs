@@ -8,15 +8,18 @@ const LABEL: &str = "shoal.autoscale";
 const KEYS: &str = "cpu, memory, down-delay or warm-up";
 
 objects! {
-    /// Lets the leader choose the number of replicas. Without a target, it aims for 70 % of the CPU.
+    /// Lets the leader choose the number of replicas. Without a target, it aims for 70 % of the
+    /// CPU.
     pub struct Autoscale {} omitempty {
         replicas: Option<ReplicaRange>,
-        /// The mean use to aim for, from 1 to 90: a share of a task's limit, or else of its reservation, or else of one CPU.
+        /// The mean use to aim for, from 1 to 90: a share of a task's limit, or else of its
+        /// reservation, or else of one CPU.
         #[serde(rename = "CPUPercent")]
         cpu_percent: Option<u8>,
         /// The same for memory, which needs a limit or a reservation.
         memory_percent: Option<u8>,
-        /// How long fewer replicas must have been enough before any is removed. The default is 5 minutes.
+        /// How long fewer replicas must have been enough before any is removed. The default is 5
+        /// minutes.
         down_delay_ms: Option<u64>,
         /// How long a task must have served before its use counts. The default is 30 s.
         warm_up_ms: Option<u64>,
@@ -36,7 +39,8 @@ pub const RANGE: Form<ReplicaRange> = Form {
     show: |range| format!("{}-{}", range.min, range.max),
 };
 
-/// A whole percentage. The sign is required, because a bare number could be taken for CPUs or bytes.
+/// A whole percentage. The sign is required, because a bare number could be taken for CPUs or
+/// bytes.
 pub const PERCENT: Form<u8> = Form {
     expected: "a percentage such as 70%",
     parse: |text| text.strip_suffix('%')?.parse().ok(),

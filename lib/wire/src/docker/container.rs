@@ -10,7 +10,8 @@ use crate::go;
 use std::collections::BTreeMap;
 
 objects! {
-    /// A container's configuration: the body of `POST /containers/create` and `POST /commit`, and `Config` when inspected.
+    /// A container's configuration: the body of `POST /containers/create` and `POST /commit`, and
+    /// `Config` when inspected.
     pub struct ContainerConfig {
         hostname: String,
         domainname: String,
@@ -140,7 +141,8 @@ objects! {
         #[serde(rename = "SandboxID")]
         sandbox_id: String,
         sandbox_key: String,
-        /// The bindings by port, such as `80/tcp`. A port with `None` is exposed, but not published.
+        /// The bindings by port, such as `80/tcp`. A port with `None` is exposed, but not
+        /// published.
         ports: BTreeMap<String, Option<Vec<PortBinding>>>,
         networks: BTreeMap<String, EndpointSettings>,
         /// Present only before API 1.52.

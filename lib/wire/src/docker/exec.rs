@@ -29,7 +29,8 @@ objects! {
     /// The body of `POST /exec/{id}/start`.
     pub struct ExecStart {
         detach: bool,
-        /// Whether the client expects raw output instead of frames. The terminal was chosen in [`ExecCreate`].
+        /// Whether the client expects raw output instead of frames. The terminal was chosen in
+        /// [`ExecCreate`].
         tty: bool,
     } omitempty {
         /// `[height, width]`.

@@ -6,8 +6,9 @@ use crate::define::objects;
 use std::collections::BTreeMap;
 
 objects! {
-    /// Part of a request to create, and of an inspected container. It is also the body of an update, which can change only
-    /// the limits and the restart policy. Sizes are bytes, CPU times are microseconds, and zero means the default.
+    /// Part of a request to create, and of an inspected container. It is also the body of an
+    /// update, which can change only the limits and the restart policy. Sizes are bytes, CPU times
+    /// are microseconds, and zero means the default.
     pub struct HostConfig {
         binds: Option<Vec<String>>,
         #[serde(rename = "ContainerIDFile")]

@@ -27,7 +27,8 @@ objects! {
         virtual_size: Option<i64>,
     }
 
-    /// The answer of `GET /images/{name}/json`. Which empty fields are left out depends on the version of the API.
+    /// The answer of `GET /images/{name}/json`. Which empty fields are left out depends on the
+    /// version of the API.
     pub struct ImageInspect {
         id: String,
         repo_tags: Vec<String>,

@@ -1,7 +1,8 @@
 //! Moves Shoal's own settings between their fields and `shoal.*` labels.
 //!
-//! Docker's client drops the fields that it does not know, but keeps labels. So it sets a setting by a label, and is
-//! shown labels, which it sends back with an update. The names of the labels are in [`super::settings`].
+//! Docker's client drops the fields that it does not know, but keeps labels. So it sets a setting
+//! by a label, and is shown labels, which it sends back with an update. The names of the labels are
+//! in [`super::settings`].
 
 use super::value::Labels;
 use crate::go::is_default;

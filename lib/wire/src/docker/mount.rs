@@ -25,7 +25,8 @@ objects! {
         /// Required.
         #[serde(rename = "Type", deserialize_with = "mount_type")]
         kind: Option<MountType>,
-        /// A path of the host, or the name of a volume or an image. A volume without one is anonymous.
+        /// A path of the host, or the name of a volume or an image. A volume without one is
+        /// anonymous.
         source: String,
         target: String,
         read_only: bool,

@@ -1,4 +1,5 @@
-//! Networks, and the endpoints of containers in them. Addresses and subnets are text; empty means none.
+//! Networks, and the endpoints of containers in them. Addresses and subnets are text; empty means
+//! none.
 
 use super::value::Labels;
 use crate::define::objects;

@@ -20,7 +20,8 @@ words! {
         Down = "down",
         Ready = "ready",
         Disconnected = "disconnected",
-        /// Only Docker's own client gets this in a list, because it has no other place to show a `DiskShortage`.
+        /// Only Docker's own client gets this in a list, because it has no other place to show a
+        /// `DiskShortage`.
         ReadyLowDisk = "ready (low disk)",
     }
 }
@@ -50,8 +51,8 @@ objects! {
         manager_status: Option<ManagerStatus>,
         /// Shoal's own. The node takes no new tasks while it is set.
         disk_shortage: Option<DiskShortage>,
-        /// Shoal's own. Those of `restic`, `ssh` and `btrfs` that the node is known to lack. Only backups and standby
-        /// copies need them.
+        /// Shoal's own. Those of `restic`, `ssh` and `btrfs` that the node is known to lack. Only
+        /// backups and standby copies need them.
         missing_programs: Vec<String>,
     }
 

@@ -22,7 +22,8 @@ objects_named! {
         /// The message of `error_detail` again, for old clients.
         error: String,
         aux: Option<Aux>,
-        /// Shoal's addition for a build with `steps=1`: the number of a step, and what happened to it.
+        /// Shoal's addition for a build with `steps=1`: the number of a step, and what happened to
+        /// it.
         step: Option<(usize, StepEvent)>,
         /// Shoal's addition for a build with `rawjson=1`: BuildKit's status in its JSON form.
         rawjson: Option<Value>,

@@ -1,5 +1,6 @@
 //! A route of a service, and its text form, which flags, labels and Compose files share:
-//! `HOST[/PATH]:PORT[,OPTION[=VALUE]]…`. Only the syntax is checked here; the managers check the values.
+//! `HOST[/PATH]:PORT[,OPTION[=VALUE]]…`. Only the syntax is checked here; the managers check the
+//! values.
 
 use super::labels::{BLOCKS, BYTES, Form, MILLISECONDS, MILLISECONDS_OR_ZERO};
 use super::value::Labels;
@@ -40,7 +41,8 @@ pub const OPTIONS: [&str; 24] = [
 const STICKY_COOKIE_DEFAULT: &str = "shoal_task";
 
 words! {
-    /// How the proxy speaks to the tasks. With `http` and `https`, only gRPC uses HTTP/2. `h2` is HTTP/2 with TLS.
+    /// How the proxy speaks to the tasks. With `http` and `https`, only gRPC uses HTTP/2. `h2` is
+    /// HTTP/2 with TLS.
     #[derive(schemars::JsonSchema)]
     pub enum RouteProtocol { Http = "http", H2c = "h2c", Https = "https", H2 = "h2" }
     /// Whether a route is served over HTTPS, or only over HTTP.
@@ -81,16 +83,19 @@ objects! {
         max_body_bytes: Option<u64>,
         /// The host that every request is redirected to.
         redirect: Option<String>,
-        /// The name of a config in HTML, of at most 64 KiB, that visitors get while the service is scaled to zero.
+        /// The name of a config in HTML, of at most 64 KiB, that visitors get while the service is
+        /// scaled to zero.
         stopped_page: Option<String>,
-        /// Set in every request. An empty value removes the header. The read-only socket hides the values.
+        /// Set in every request. An empty value removes the header. The read-only socket hides the
+        /// values.
         request_headers: Labels,
         #[serde(rename = "CORS")]
         cors: Option<RouteCors>,
         /// Responses of text are compressed for the clients that ask for it.
         compress: bool,
         rate_limit: Option<RouteRateLimit>,
-        /// The name of a config in HTML, of at most 64 KiB, that replaces the body of responses with `ErrorStatuses`.
+        /// The name of a config in HTML, of at most 64 KiB, that replaces the body of responses
+        /// with `ErrorStatuses`.
         error_page: Option<String>,
         /// Each is a status such as `404`, or a range such as `500-599`. Empty: `502-504`.
         error_statuses: Vec<String>,

@@ -91,10 +91,12 @@ objects! {
         /// 0 to 1.
         max_failure_ratio: f64,
     } omitempty {
-        /// The default is `pause`, or `rollback` for the update of a service with a route and no data of its own.
+        /// The default is `pause`, or `rollback` for the update of a service with a route and no
+        /// data of its own.
         #[serde(deserialize_with = "optional_word")]
         failure_action: Option<FailureAction>,
-        /// The default is `stop-first`, or `start-first` for a service with a route and no data of its own.
+        /// The default is `stop-first`, or `start-first` for a service with a route and no data of
+        /// its own.
         #[serde(deserialize_with = "optional_word")]
         order: Option<UpdateOrder>,
         delay: Nanos,
@@ -207,7 +209,8 @@ objects! {
         failure: String,
     }
 
-    /// A change that the leader has made by itself and its reason, or the reason why it can't make any.
+    /// A change that the leader has made by itself and its reason, or the reason why it can't make
+    /// any.
     pub struct AutomationNote { at: Time, text: String, is_problem: bool }
 
     /// The answer to the creation of a service. `Warnings` is null if there are none.

@@ -1,4 +1,5 @@
-//! Shoal's own settings, which Docker's specs have no fields for. They stand under the key `Shoal` of their object.
+//! Shoal's own settings, which Docker's specs have no fields for. They stand under the key `Shoal`
+//! of their object.
 //!
 //! Each setting also has a label, by which Docker's client reaches it: see [`super::labels`].
 
@@ -14,11 +15,12 @@ use crate::define::{objects, words};
 use ipnet::{IpNet, Ipv4Net};
 use std::collections::BTreeMap;
 
-/// A parameter of the routes that list and inspect services, secrets, configs and the cluster. With it, the answer has
-/// the settings in their fields instead of in labels.
+/// A parameter of the routes that list and inspect services, secrets, configs and the cluster. With
+/// it, the answer has the settings in their fields instead of in labels.
 pub const AS_FIELDS: &str = "shoalFields";
 
-/// A parameter of the route that updates a service: the percentage of requests on which the new spec is tried.
+/// A parameter of the route that updates a service: the percentage of requests on which the new
+/// spec is tried.
 pub const CANARY: &str = "shoalCanary";
 
 words! {
@@ -39,7 +41,8 @@ objects! {
     /// Shoal's own settings of a service. An absent one has its default.
     pub struct ServiceSettings {} omitempty {
         on_partition: Option<OnPartition>,
-        /// How long a node may be silent before the service's tasks are replaced. It can only extend the cluster's.
+        /// How long a node may be silent before the service's tasks are replaced. It can only
+        /// extend the cluster's.
         down_limit_ms: Option<u64>,
         /// The services that each task runs near.
         near: Vec<Affinity>,
@@ -51,9 +54,11 @@ objects! {
         /// An update that makes no progress for this long has failed; zero: no deadline.
         update_deadline_ms: Option<u64>,
         judge: Judge,
-        /// A canary is promoted after this time, if it has had enough requests and fails no more than the stable version.
+        /// A canary is promoted after this time, if it has had enough requests and fails no more
+        /// than the stable version.
         promote_after_ms: Option<u64>,
-        /// How long a task that is to stop may finish the requests of its routes, before it gets its stop signal.
+        /// How long a task that is to stop may finish the requests of its routes, before it gets
+        /// its stop signal.
         drain_timeout_ms: Option<u64>,
         /// Connections of one client go to one task until the client has been idle for this long.
         sticky_seconds: Option<u32>,
@@ -66,7 +71,8 @@ objects! {
         privileged: bool,
         /// Lets the tasks reach the cloud's metadata service, even if the cluster closes it.
         cloud_metadata: bool,
-        /// Environment variables that get their values from secrets: the name of each one's secret, by the variable.
+        /// Environment variables that get their values from secrets: the name of each one's secret,
+        /// by the variable.
         secret_env: BTreeMap<String, String>,
         /// Each is `/HOST[:/CONTAINER][:rwm]` or `VENDOR/CLASS=NAME`.
         devices: Vec<String>,
@@ -132,12 +138,14 @@ objects! {
         traefik_labels: Option<bool>,
         /// A new cluster has `closed`. No value means open, until the operator chooses.
         cloud_metadata: Option<CloudMetadata>,
-        /// False while the routes from Traefik's labels wait for a review. True ends that for good. A change of the
-        /// settings for labels that opens a route is refused unless it comes with true.
+        /// False while the routes from Traefik's labels wait for a review. True ends that for good.
+        /// A change of the settings for labels that opens a route is refused unless it comes with
+        /// true.
         traefik_reviewed: Option<bool>,
         /// A service needs no label `traefik.enable`.
         traefik_exposed_by_default: Option<bool>,
-        /// Each is `NAME=VALUE`. If there are any, only the services with one of these labels are public.
+        /// Each is `NAME=VALUE`. If there are any, only the services with one of these labels are
+        /// public.
         traefik_public_labels: Option<Vec<String>>,
         /// Unknown labels that protect nothing. Each is `NAME`, `NAME=VALUE` or `PREFIX*`.
         traefik_harmless_labels: Option<Vec<String>>,
@@ -215,7 +223,8 @@ impl Probe {
 }
 
 impl PortSettings {
-    /// Moves the settings of all ports of a service. Each comes with its key, such as `80:8080/tcp`.
+    /// Moves the settings of all ports of a service. Each comes with its key, such as
+    /// `80:8080/tcp`.
     pub(crate) fn transfer<'a>(
         ports: impl Iterator<Item = (String, &'a mut Self)>,
         to: &mut Transfer<'_>,

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 objects_named! {
     "snake_case";
 
-    /// One sample of `GET /containers/{id}/stats`, with the CPU times of the previous sample to compute a rate from.
+    /// One sample of `GET /containers/{id}/stats`, with the CPU times of the previous sample to
+    /// compute a rate from.
     pub struct Stats {
         id: String,
         name: String,
@@ -54,7 +55,8 @@ objects_named! {
         limit: u64,
     }
 
-    /// Bytes and operations on block devices. The other lists came from an I/O scheduler that Linux 5.0 removed.
+    /// Bytes and operations on block devices. The other lists came from an I/O scheduler that Linux
+    /// 5.0 removed.
     pub struct BlkioStats {
         io_service_bytes_recursive: Option<Vec<BlkioEntry>>,
         io_serviced_recursive: Option<Vec<BlkioEntry>>,

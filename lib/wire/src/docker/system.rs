@@ -212,15 +212,16 @@ objects_named! {
         time: i64,
         time_nano: i64,
     } omitempty {
-        /// Before API 1.52, this field and the next two repeat the action, the actor and a container's image.
+        /// Before API 1.52, this field and the next two repeat the action, the actor and a
+        /// container's image.
         status: Option<String>,
         id: Option<String>,
         from: Option<String>,
     }
 }
 
-/// Credentials for one registry: the body of `POST /auth`, and the headers `X-Registry-Auth` and `X-Registry-Config`.
-/// It has no `Debug`, so that it can't reach a log.
+/// Credentials for one registry: the body of `POST /auth`, and the headers `X-Registry-Auth` and
+/// `X-Registry-Config`. It has no `Debug`, so that it can't reach a log.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuthConfig {

@@ -60,7 +60,8 @@ objects! {
         stop_signal: String,
         stop_grace_period: Option<Nanos>,
         healthcheck: Option<HealthConfig>,
-        /// The same as `Healthcheck`, under the name in Docker's published schema. If both are given, that one counts.
+        /// The same as `Healthcheck`, under the name in Docker's published schema. If both are
+        /// given, that one counts.
         #[serde(rename = "HealthCheck")]
         healthcheck_alias: Option<HealthConfig>,
         /// Lines of /etc/hosts: `IP NAME…`.
@@ -223,7 +224,8 @@ objects! {
 }
 
 impl FileTarget {
-    /// A file that belongs to root and that everybody may read, which is the default of Docker's client.
+    /// A file that belongs to root and that everybody may read, which is the default of Docker's
+    /// client.
     pub fn named(name: &str) -> Self {
         Self { name: name.to_owned(), uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o444 }
     }
@@ -251,7 +253,8 @@ impl PlacementPreference {
 }
 
 impl Privileges {
-    /// Applies a value of `--security-opt`, which holds the text of its profile. `None`: services have no such option.
+    /// Applies a value of `--security-opt`, which holds the text of its profile. `None`: services
+    /// have no such option.
     pub fn apply_option(&mut self, option: &str) -> Option<()> {
         let seccomp = |mode, profile: &str| Some(Seccomp { mode, profile: Base64(profile.into()) });
         match option.split_once(['=', ':']).unwrap_or((option, "true")) {

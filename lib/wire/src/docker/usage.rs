@@ -7,7 +7,8 @@ use crate::define::objects;
 use serde::{Deserialize, Serialize};
 
 objects! {
-    /// The answer of `GET /system/df`. Since API 1.52 it has totals, and with `verbose` the lists move into them.
+    /// The answer of `GET /system/df`. Since API 1.52 it has totals, and with `verbose` the lists
+    /// move into them.
     pub struct DiskUsage {} omitempty {
         layers_size: Option<i64>,
         images: Option<Vec<ImageSummary>>,

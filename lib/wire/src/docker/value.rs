@@ -37,7 +37,8 @@ objects! {
     pub struct Updated { warnings: Option<Vec<String>> }
 }
 
-/// A field of Docker's that Shoal does not support. It is read only to be refused or warned of by name.
+/// A field of Docker's that Shoal does not support. It is read only to be refused or warned of by
+/// name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Unsupported(pub serde_json::Value);

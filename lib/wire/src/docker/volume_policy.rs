@@ -1,4 +1,5 @@
-//! The backups and copies of a volume: Shoal's own settings, which flags, labels and stacks write with the same keys.
+//! The backups and copies of a volume: Shoal's own settings, which flags, labels and stacks write
+//! with the same keys.
 
 use super::labels::{
     Direction, Form, LabelError, MILLISECONDS, MILLISECONDS_OR_ZERO, TEXT, Transfer,
@@ -8,8 +9,8 @@ use crate::define::{Word as _, objects, words};
 use crate::go::is_default;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The labels of a service are `shoal.volume.NAME.GROUP.KEY`, such as `shoal.volume.data.backup.to`, and
-/// `shoal.volume.NAME.SWITCH`.
+/// The labels of a service are `shoal.volume.NAME.GROUP.KEY`, such as
+/// `shoal.volume.data.backup.to`, and `shoal.volume.NAME.SWITCH`.
 const LABEL_PREFIX: &str = "shoal.volume.";
 const SWITCHES: &[&str] = &["apart", "one-writer"];
 const BACKUP_KEYS: &str = "to, secret, schedule, keep-last, keep-hourly, keep-daily, keep-weekly, \
@@ -56,7 +57,8 @@ objects! {
         apart: bool,
         /// No second task or container may write it while one does.
         one_writer: bool,
-        /// Only in the spec of a service: what the volume is to lose. It keeps whatever else the spec leaves out.
+        /// Only in the spec of a service: what the volume is to lose. It keeps whatever else the
+        /// spec leaves out.
         off: BTreeSet<Protection>,
         snapshots: Option<SnapshotPolicy>,
     }
@@ -67,19 +69,22 @@ objects! {
     } omitempty {
         /// The default is true.
         enabled: Option<bool>,
-        /// The data that the btrfs image must hold, on nodes whose data root is not btrfs; zero: there is no image.
+        /// The data that the btrfs image must hold, on nodes whose data root is not btrfs; zero:
+        /// there is no image.
         size_bytes: u64,
     }
 
     /// Where, when and how a volume is backed up. Without any `Keep…`, no backup is ever removed.
     #[derive(schemars::JsonSchema)]
     pub struct BackupPolicy {
-        /// A repository of restic: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on the node.
+        /// A repository of restic: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on
+        /// the node.
         to: String,
     } omitempty {
         /// The name of the secret with the repository's credentials. The default is `backup`.
         secret: Option<String>,
-        /// Five fields of cron in UTC, `@daily` or `@every 90m`. Without it, backups are made only on request.
+        /// Five fields of cron in UTC, `@daily` or `@every 90m`. Without it, backups are made only
+        /// on request.
         schedule: Option<String>,
         keep_last: u32,
         keep_hourly: u32,
@@ -89,9 +94,11 @@ objects! {
         keep_yearly: u32,
         /// All backups that are younger than this are kept too. The default is 24 hours.
         keep_all_for_ms: Option<u64>,
-        /// The time between two checks of the repository; zero: only on request. The default is a week.
+        /// The time between two checks of the repository; zero: only on request. The default is a
+        /// week.
         check_every_ms: Option<u64>,
-        /// A smaller backup is too small. Without it, that is one which is empty, or below a quarter of the last good one.
+        /// A smaller backup is too small. Without it, that is one which is empty, or below a
+        /// quarter of the last good one.
         min_size_bytes: Option<u64>,
         /// The longest time for which containers are frozen; zero: never. The default is 10 s.
         max_pause_ms: Option<u64>,
@@ -99,7 +106,8 @@ objects! {
         before: Option<String>,
         /// A shell command that runs in the task once the files have been read.
         after: Option<String>,
-        /// A shell command that proves a restored backup to be good, in the service's image and without a network.
+        /// A shell command that proves a restored backup to be good, in the service's image and
+        /// without a network.
         verify: Option<String>,
         /// The time between two such rehearsals; zero: only on request. The default is a day.
         verify_every_ms: Option<u64>,
@@ -113,7 +121,8 @@ objects! {
     } omitempty {
         /// The time between two snapshots. The default is a minute.
         every_ms: Option<u64>,
-        /// The data that the btrfs image must hold, on nodes whose data root is not btrfs; zero: there is no image.
+        /// The data that the btrfs image must hold, on nodes whose data root is not btrfs; zero:
+        /// there is no image.
         size_bytes: u64,
         /// The most that is sent to all copies together; zero: no limit.
         bytes_per_second: u64,
@@ -181,7 +190,8 @@ pub(super) fn set_one(
 }
 
 impl Protection {
-    /// The key that turns it on and off. With one key for both, a new value of a label replaces the old one.
+    /// The key that turns it on and off. With one key for both, a new value of a label replaces the
+    /// old one.
     const fn key(self) -> &'static str {
         match self {
             Self::Backups => "backup.to",

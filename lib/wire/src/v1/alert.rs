@@ -40,7 +40,8 @@ pub const REMOVE_SILENCE: Endpoint = Endpoint::new(
 );
 
 words! {
-    /// The kind of request that a receiver expects. A `heartbeat` gets no alerts, but a request at a fixed interval.
+    /// The kind of request that a receiver expects. A `heartbeat` gets no alerts, but a request at
+    /// a fixed interval.
     pub enum ReceiverType {
         Webhook = "webhook",
         Slack = "slack",
@@ -61,7 +62,8 @@ objects! {
         name: Option<String>,
         /// The default follows from the URL, and is otherwise `webhook`.
         r#type: Option<ReceiverType>,
-        /// What messages call this cluster. The default is Shoal in titles, and the beginning of its id in fields for programs.
+        /// What messages call this cluster. The default is Shoal in titles, and the beginning of
+        /// its id in fields for programs.
         cluster: Option<String>,
         /// Conditions below it are not sent. The default is `warning`.
         severity: Option<Severity>,
@@ -111,7 +113,8 @@ objects! {
     pub struct NewSilence {
         /// A kind of condition, such as `node_down`. Null stands for all.
         kind: Option<String>,
-        /// The name of a subject or of its stack, in which a `*` at the end stands for any text. Null stands for all.
+        /// The name of a subject or of its stack, in which a `*` at the end stands for any text.
+        /// Null stands for all.
         subject: Option<String>,
         /// How long it lasts: at least a second, and at most 366 days.
         seconds: u64,

@@ -37,7 +37,8 @@ objects! {
     /// One thing that a stack may use.
     pub struct Allowed {
         kind: AllowedKind,
-        /// The path of a bind, the location of backups, a pattern for images, or the name of an object.
+        /// The path of a bind, the location of backups, a pattern for images, or the name of an
+        /// object.
         name: String,
         /// Only for a bind.
         read_only: bool,

@@ -43,7 +43,8 @@ pub const REMOVE_AUDIT_RECEIVER: Endpoint = Endpoint::new(
 /// The largest [`AuditQuery::tail`].
 pub const TAIL_RECORDS_MAX: usize = 10_000;
 
-/// The parameters of [`AUDIT`]. A time is in RFC 3339, in seconds since 1970, or a span before now such as `24h`.
+/// The parameters of [`AUDIT`]. A time is in RFC 3339, in seconds since 1970, or a span before now
+/// such as `24h`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AuditQuery {
@@ -81,8 +82,8 @@ pub enum AuditLine {
 
 // Managers store these words, and send each other their positions: append only.
 words! {
-    /// What sort of action a record is about. A `read` is recorded only if it is refused, and `log` is about the audit
-    /// log itself.
+    /// What sort of action a record is about. A `read` is recorded only if it is refused, and `log`
+    /// is about the audit log itself.
     pub enum AuditKind {
         Write = "write",
         Read = "read",
@@ -94,7 +95,8 @@ words! {
         Log = "log",
     }
 
-    /// How an action has ended. After `begun`, a second record tells. With `unknown` it may have taken effect.
+    /// How an action has ended. After `begun`, a second record tells. With `unknown` it may have
+    /// taken effect.
     pub enum AuditOutcome {
         Unknown = "unknown",
         Begun = "begun",
@@ -103,8 +105,8 @@ words! {
         Refused = "refused",
     }
 
-    /// The way by which a request has reached its manager: a unix socket, also through ssh; the port for people; or a
-    /// listener of the daemon's own `--host` on TCP.
+    /// The way by which a request has reached its manager: a unix socket, also through ssh; the
+    /// port for people; or a listener of the daemon's own `--host` on TCP.
     pub enum AuditVia {
         Socket = "socket",
         Port = "port",
@@ -121,7 +123,8 @@ words! {
 }
 
 objects! {
-    /// Something that somebody has done or tried. It never holds a body, a command, an error's text or a token.
+    /// Something that somebody has done or tried. It never holds a body, a command, an error's text
+    /// or a token.
     pub struct AuditRecord {
         /// Unique in the cluster, and the same each time that the record is sent.
         #[serde(rename = "ID")]
@@ -152,7 +155,8 @@ objects! {
         stack: Option<String>,
         /// Why the outcome is not `ok`: the code of the error, or a few fixed words.
         reason: Option<String>,
-        /// Set in a summary: the number of records that it stands for. It has only the fields in which they agree.
+        /// Set in a summary: the number of records that it stands for. It has only the fields in
+        /// which they agree.
         count: Option<u64>,
         /// The id of the record that told of the beginning.
         #[serde(rename = "BegunID")]
@@ -211,7 +215,8 @@ objects! {
 
     /// A receiver of audit records to add.
     pub struct NewAuditReceiver {
-        /// `https://` or `http://` for HTTP. For syslog, `tcp+tls://`, `tcp://`, `udp://` or `unix://`.
+        /// `https://` or `http://` for HTTP. For syslog, `tcp+tls://`, `tcp://`, `udp://` or
+        /// `unix://`.
         #[serde(rename = "URL")]
         url: String,
         /// The default is `http` or `syslog`.
@@ -221,7 +226,8 @@ objects! {
     /// A receiver of audit records that was added.
     pub struct AddedAuditReceiver {
         name: String,
-        /// For HTTP, the key that signs the requests, in the form of Standard Webhooks: `whsec_` and Base64.
+        /// For HTTP, the key that signs the requests, in the form of Standard Webhooks: `whsec_`
+        /// and Base64.
         key: Option<String>,
     }
 }

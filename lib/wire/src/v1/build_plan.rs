@@ -1,5 +1,5 @@
-//! Builds in a cluster of several architectures. A client asks for a plan, builds each platform where the plan says, and
-//! has the results combined.
+//! Builds in a cluster of several architectures. A client asks for a plan, builds each platform
+//! where the plan says, and has the results combined.
 
 use super::endpoint::{Endpoint, Method};
 use super::image::BuildQuery;
@@ -30,7 +30,8 @@ objects! {
 
     /// An image that is about to be built.
     pub struct WantedBuild {
-        /// Platforms such as `linux/arm64`. Without any, the image is built for the nodes on which its services may run.
+        /// Platforms such as `linux/arm64`. Without any, the image is built for the nodes on which
+        /// its services may run.
         platforms: Vec<String>,
         services: Vec<ImageUser>,
     }
@@ -58,7 +59,8 @@ objects! {
         platform: String,
         /// The node that builds it. Null: the daemon that was asked.
         node: Option<Builder>,
-        /// Why no node of the platform can build it. The daemon that was asked then needs an emulator for each `RUN`.
+        /// Why no node of the platform can build it. The daemon that was asked then needs an
+        /// emulator for each `RUN`.
         lack: Option<String>,
     }
 

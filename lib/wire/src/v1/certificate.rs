@@ -48,7 +48,8 @@ pub struct Certificate {
     pub order: Option<String>,
     /// The authority is not asked before this time.
     pub retry_at: Option<String>,
-    /// A rotation of its key has not ended: the old certificate is still served, or not yet revoked.
+    /// A rotation of its key has not ended: the old certificate is still served, or not yet
+    /// revoked.
     #[serde(default)]
     pub rotating: bool,
     /// The authority has refused to revoke an old certificate in the last rotation.
@@ -60,7 +61,8 @@ pub struct Certificate {
 }
 
 words! {
-    /// The key of the `account` at the ACME authority, the keys of all `sites`, or the `local-root`.
+    /// The key of the `account` at the ACME authority, the keys of all `sites`, or the
+    /// `local-root`.
     pub enum KeyKind {
         Account = "account",
         Sites = "sites",
@@ -112,7 +114,8 @@ pub struct LocalRoot {
 pub struct AcmeSettings {
     /// The URL of the authority's directory. The default is Let's Encrypt's.
     pub directory: Option<String>,
-    /// Roots in PEM that the directory's server, the DNS hook and a provider's API may have, besides the machine's.
+    /// Roots in PEM that the directory's server, the DNS hook and a provider's API may have,
+    /// besides the machine's.
     pub directory_roots: Option<String>,
     pub email: Option<String>,
     pub profile: Option<String>,
@@ -135,7 +138,8 @@ pub struct NamedKey {
     pub secret: String,
 }
 
-/// The provider of DNS, for DNS-01 and the records of routes: `Cloudflare`, `Hetzner`, `Server` with `Key`, or `Hook`.
+/// The provider of DNS, for DNS-01 and the records of routes: `Cloudflare`, `Hetzner`, `Server`
+/// with `Key`, or `Hook`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DnsSettings {

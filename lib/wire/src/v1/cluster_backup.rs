@@ -57,14 +57,18 @@ objects! {
         failed_rehearsal: Option<FailedBackup>,
     }
 
-    /// Where and when the cluster's state is backed up. Without any `Keep…`, no backup is ever removed.
+    /// Where and when the cluster's state is backed up. Without any `Keep…`, no backup is ever
+    /// removed.
     pub struct ClusterBackupPolicy {
-        /// A repository of restic that no volume uses: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or a path on the leader.
+        /// A repository of restic that no volume uses: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or
+        /// a path on the leader.
         to: String,
     } omitempty {
-        /// The name of the secret with the repository's credentials. The default is `cluster-backup`.
+        /// The name of the secret with the repository's credentials. The default is
+        /// `cluster-backup`.
         secret: Option<String>,
-        /// Five fields of cron in UTC, `@daily` or `@every 90m`. Without it, backups are made only on request.
+        /// Five fields of cron in UTC, `@daily` or `@every 90m`. Without it, backups are made only
+        /// on request.
         schedule: Option<String>,
         keep_last: u32,
         keep_hourly: u32,
@@ -74,9 +78,11 @@ objects! {
         keep_yearly: u32,
         /// All backups that are younger than this are kept too. The default is 24 hours.
         keep_all_for_ms: Option<u64>,
-        /// The time between two checks of the repository; zero: only on request. The default is a week.
+        /// The time between two checks of the repository; zero: only on request. The default is a
+        /// week.
         check_every_ms: Option<u64>,
-        /// The time between two rehearsals of a restore; zero: only on request. The default is a day.
+        /// The time between two rehearsals of a restore; zero: only on request. The default is a
+        /// day.
         verify_every_ms: Option<u64>,
     }
 

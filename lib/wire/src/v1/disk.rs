@@ -1,4 +1,5 @@
-//! What fills the disk of a node, and how to free it. The node `self` also works on a worker and outside of a cluster.
+//! What fills the disk of a node, and how to free it. The node `self` also works on a worker and
+//! outside of a cluster.
 //!
 //! Nodes also send these types to each other, so a field that is added needs a default.
 
@@ -74,7 +75,8 @@ pub struct DiskItem {
     pub in_use: bool,
 }
 
-/// What a prune removes besides the build cache and the unused images without a name. What a service needs always stays.
+/// What a prune removes besides the build cache and the unused images without a name. What a
+/// service needs always stays.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
 pub struct PruneNode {
@@ -82,7 +84,8 @@ pub struct PruneNode {
     pub all_images: bool,
     /// Stopped containers that belong to no task, with their files and logs.
     pub containers: bool,
-    /// These volumes, with their data: at most 100. If one of them is missing or in use, nothing is removed.
+    /// These volumes, with their data: at most 100. If one of them is missing or in use, nothing is
+    /// removed.
     pub volumes: Vec<String>,
 }
 

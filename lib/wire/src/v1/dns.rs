@@ -22,9 +22,10 @@ pub const ADOPT: Endpoint = Endpoint::new(
 );
 
 words! {
-    /// A name is `pending` until the leader has looked at its records or changed them, and `waiting` while there is no
-    /// address to publish. A `taken` name has other records, an `alias` leads to another name of the routes, an `unused`
-    /// one has no route any more, and one that is `outside` is in none of the provider's zones.
+    /// A name is `pending` until the leader has looked at its records or changed them, and
+    /// `waiting` while there is no address to publish. A `taken` name has other records, an `alias`
+    /// leads to another name of the routes, an `unused` one has no route any more, and one that is
+    /// `outside` is in none of the provider's zones.
     pub enum DnsNameState {
         Pending = "pending",
         Published = "published",
@@ -82,7 +83,8 @@ objects! {
         keep_seconds: Option<u64>,
         /// Whether floating addresses take the place of the nodes' addresses. The default is true.
         floating: Option<bool>,
-        /// Names to leave to the user, with the records that they have. `*.example.com` also stands for the names that it covers.
+        /// Names to leave to the user, with the records that they have. `*.example.com` also stands
+        /// for the names that it covers.
         ignore_add: Vec<String>,
         ignore_remove: Vec<String>,
     }

@@ -20,7 +20,8 @@ pub enum Method {
 #[derive(Debug, Clone, Copy)]
 pub struct Operation {
     pub method: Method,
-    /// The path below [`PREFIX`]. A segment in braces, such as `{name}`, stands for a name or an id.
+    /// The path below [`PREFIX`]. A segment in braces, such as `{name}`, stands for a name or an
+    /// id.
     pub path: &'static str,
     /// What the route does, for the reference.
     pub summary: &'static str,

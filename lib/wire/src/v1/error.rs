@@ -3,14 +3,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Carries the [`ErrorCode`] of every failed request, also on Docker's routes, whose bodies stay as Docker has them.
+/// Carries the [`ErrorCode`] of every failed request, also on Docker's routes, whose bodies stay as
+/// Docker has them.
 pub const ERROR_CODE_HEADER: &str = "shoal-error-code";
 
 /// Docker's message for a route that does not exist. It is frozen, because nothing else tells a
 /// client that an older daemon lacks the route, and not the object.
 pub const NO_SUCH_ROUTE: &str = "page not found";
 
-/// The body of a failed request. Its names are in lower case, so that a reader of Docker's errors finds `message`.
+/// The body of a failed request. Its names are in lower case, so that a reader of Docker's errors
+/// finds `message`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Error {
     pub code: ErrorCode,
@@ -56,10 +58,11 @@ pub enum ErrorCode {
     NotImplemented,
     /// A fault of the daemon or its machine.
     Internal,
-    /// It is in doubt which backup is meant. The message lists the candidates: repeat the request with a choice.
+    /// It is in doubt which backup is meant. The message lists the candidates: repeat the request
+    /// with a choice.
     ChoiceNeeded,
-    /// The change would stop tasks that have data, lose data, or open something to the internet. The message names
-    /// what, and the field with which the request accepts that.
+    /// The change would stop tasks that have data, lose data, or open something to the internet.
+    /// The message names what, and the field with which the request accepts that.
     ForceNeeded,
     /// A code of a later version, or an answer without a code.
     #[serde(other)]

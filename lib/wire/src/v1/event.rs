@@ -14,7 +14,8 @@ pub const EVENTS: Endpoint<Lines<EventLine>, EventsQuery> = Endpoint::new(
 /// The largest [`EventsQuery::tail`].
 pub const TAIL_EVENTS_MAX: usize = 2_000;
 
-/// The parameters of [`EVENTS`]. A time is in RFC 3339, in seconds since 1970, or a span before now such as `24h`.
+/// The parameters of [`EVENTS`]. A time is in RFC 3339, in seconds since 1970, or a span before now
+/// such as `24h`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EventsQuery {
@@ -27,7 +28,8 @@ pub struct EventsQuery {
     /// Go on with new events.
     #[serde(default)]
     pub follow: bool,
-    /// Only events of the service with this name, and of its tasks and containers. It need not exist any more.
+    /// Only events of the service with this name, and of its tasks and containers. It need not
+    /// exist any more.
     pub service: Option<String>,
     /// Only events of the stack with this name, and of its services, tasks and containers.
     pub stack: Option<String>,
@@ -35,7 +37,8 @@ pub struct EventsQuery {
     pub node: Option<String>,
     /// The filters of Docker's `GET /events`, such as `{"type":["service","task"]}`.
     pub filters: Option<String>,
-    /// Only changes and trouble. It leaves out the routine of containers, images, tasks and scheduled runs.
+    /// Only changes and trouble. It leaves out the routine of containers, images, tasks and
+    /// scheduled runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub important: bool,
 }
@@ -51,34 +54,38 @@ pub enum EventLine {
     Synced,
 }
 
-/// Something that has happened. It never holds an environment, a program's arguments or a secret's data.
+/// Something that has happened. It never holds an environment, a program's arguments or a secret's
+/// data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Event {
     /// By the clock of the node, or for the scope `swarm` by that of the leader.
     pub time: String,
-    /// The kind of object: `container`, `image`, `volume`, `network`, `builder`, `daemon`, `service`, `task`, `stack`,
-    /// `condition`, `node`, `secret` or `config`.
+    /// The kind of object: `container`, `image`, `volume`, `network`, `builder`, `daemon`,
+    /// `service`, `task`, `stack`, `condition`, `node`, `secret` or `config`.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// Docker's word, such as `start`, `die`, `update` or `exec_start: sh`. A task has `assigned`, `crashed`,
-    /// `stopping` and its states; a condition has `begin` and `end`.
+    /// Docker's word, such as `start`, `die`, `update` or `exec_start: sh`. A task has `assigned`,
+    /// `crashed`, `stopping` and its states; a condition has `begin` and `end`.
     pub action: String,
     /// The object's id.
     #[serde(rename = "ID")]
     pub id: String,
-    /// As in Docker: `name`, `image`, `exitCode`, a container's labels, `replicas.old`, `replicas.new` and so on.
+    /// As in Docker: `name`, `image`, `exitCode`, a container's labels, `replicas.old`,
+    /// `replicas.new` and so on.
     pub attributes: BTreeMap<String, String>,
     /// `local` for an event of one node's engine, and `swarm` for one of the cluster's objects.
     pub scope: String,
-    /// The user who has asked for it: the name of a login, or `USER@NODE`. Absent if Shoal or a program has caused it.
+    /// The user who has asked for it: the name of a login, or `USER@NODE`. Absent if Shoal or a
+    /// program has caused it.
     pub author: Option<String>,
     /// The node on which it has happened, or to which. Absent outside of a cluster.
     #[serde(rename = "NodeID")]
     pub node_id: Option<String>,
     /// That node's name.
     pub node: Option<String>,
-    /// What has happened, in whole sentences for people. The wording may change, so programs read the other fields.
+    /// What has happened, in whole sentences for people. The wording may change, so programs read
+    /// the other fields.
     #[serde(default)]
     pub text: String,
     #[serde(default)]

@@ -71,7 +71,8 @@ pub const REDEEM_LINK: Endpoint<Session, (), LinkCode> = Endpoint::new(
 );
 
 words! {
-    /// A `viewer` sees state and logs. A `deployer` changes and enters its stacks. An `admin` is root.
+    /// A `viewer` sees state and logs. A `deployer` changes and enters its stacks. An `admin` is
+    /// root.
     #[schemars(rename = "GrantRole")]
     pub enum Role {
         Viewer = "viewer",
@@ -79,7 +80,8 @@ words! {
         Admin = "admin",
     }
 
-    /// A `person` logs in with invitations, and `oidc` stands for those whom a provider vouches for.
+    /// A `person` logs in with invitations, and `oidc` stands for those whom a provider vouches
+    /// for.
     pub enum IdentityKind {
         Person = "person",
         Token = "token",
@@ -102,13 +104,15 @@ objects! {
         role: Role,
         /// Names, or prefixes that end in `*`. An admin has none.
         stacks: Vec<String>,
-        /// The host names that the stacks' routes may claim. `*.example.com` stands for all names below that domain.
+        /// The host names that the stacks' routes may claim. `*.example.com` stands for all names
+        /// below that domain.
         hosts: Vec<String>,
         /// The ports that the stacks may publish, such as `8080`, `9000-9100` or `53/udp`.
         ports: Vec<String>,
     }
 
-    /// What to take from the grants that have this role and name these stacks. With hosts or ports it takes only those.
+    /// What to take from the grants that have this role and name these stacks. With hosts or ports
+    /// it takes only those.
     pub struct Revocation {
         /// Null stands for any role.
         role: Option<Role>,

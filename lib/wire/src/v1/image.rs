@@ -96,7 +96,8 @@ pub enum SecondCopy {
     Missing { image: String, holder: String, progress: CopyProgress },
 }
 
-/// How far the second copy has come. `impossible` means that no other manager of the image's architecture is up.
+/// How far the second copy has come. `impossible` means that no other manager of the image's
+/// architecture is up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CopyProgress {

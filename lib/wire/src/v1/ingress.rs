@@ -46,15 +46,16 @@ pub const REMOVE_FLOATING: Endpoint = Endpoint::new(
 );
 
 words! {
-    /// What makes the packets of a floating address arrive at its holder: an announcement on a shared link, Hetzner's Cloud
-    /// API, or the user's own hook.
+    /// What makes the packets of a floating address arrive at its holder: an announcement on a
+    /// shared link, Hetzner's Cloud API, or the user's own hook.
     pub enum FloatingMover {
         Link = "link",
         Hetzner = "hetzner",
         Hook = "hook",
     }
 
-    /// A floating address is `pending` until it has a holder, and `moving` until its packets arrive there.
+    /// A floating address is `pending` until it has a holder, and `moving` until its packets arrive
+    /// there.
     pub enum FloatingState {
         Pending = "pending",
         Moving = "moving",
@@ -62,8 +63,9 @@ words! {
         Removing = "removing",
     }
 
-    /// How fit a node is for visitors. Of `serving`, `drained`, `recovering`, `blocked` and `leaving`, the nodes with the first that
-    /// any node has are in service. An `idle` node runs no proxy.
+    /// How fit a node is for visitors. Of `serving`, `drained`, `recovering`, `blocked` and
+    /// `leaving`, the nodes with the first that any node has are in service. An `idle` node runs no
+    /// proxy.
     pub enum IngressStanding {
         Idle = "idle",
         Serving = "serving",
@@ -74,8 +76,8 @@ words! {
         Failed = "failed",
     }
 
-    /// A node may stop unless it is `waiting`. After `timed_out` visitors may still come, and the `last` node has nobody
-    /// to hand them to.
+    /// A node may stop unless it is `waiting`. After `timed_out` visitors may still come, and the
+    /// `last` node has nobody to hand them to.
     pub enum LeaveState {
         Left = "left",
         Waiting = "waiting",
@@ -90,7 +92,8 @@ objects! {
         /// The ingress nodes, and the others that have a confirmed address, by name.
         nodes: Vec<IngressNode>,
         floating: Vec<FloatingAddress>,
-        /// The longest time that a reboot, an upgrade or a removal waits for visitors to move to other nodes.
+        /// The longest time that a reboot, an upgrade or a removal waits for visitors to move to
+        /// other nodes.
         leave_timeout_seconds: u64,
         /// The time that a load balancer needs to notice that a node has left or returned.
         balancer_delay_seconds: u64,
@@ -139,12 +142,14 @@ objects! {
     /// What moves a floating address.
     pub struct FloatingSpec {
         mover: FloatingMover,
-        /// For `link`: the network interface. The default is the one whose network contains the address.
+        /// For `link`: the network interface. The default is the one whose network contains the
+        /// address.
         interface: Option<String>,
         /// For `hook`: its URL. For `hetzner`: another URL of the API.
         #[serde(rename = "URL")]
         url: Option<String>,
-        /// The name of a secret. For `hetzner` it holds the token, and for `hook` the value of `Authorization`.
+        /// The name of a secret. For `hetzner` it holds the token, and for `hook` the value of
+        /// `Authorization`.
         secret: Option<String>,
     }
 
@@ -173,8 +178,8 @@ objects! {
 
     /// How a node is to leave.
     pub struct LeaveRequest {
-        /// Unless its daemon restarts, the node stays out of service for this long after it has left. The
-        /// default is 300, and the bound a day.
+        /// Unless its daemon restarts, the node stays out of service for this long after it has
+        /// left. The default is 300, and the bound a day.
         hold_seconds: Option<u64>,
     }
 }

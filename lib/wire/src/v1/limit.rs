@@ -2,7 +2,8 @@
 
 use crate::define::with_schema::words;
 
-/// Holds a [`Limit`], on any route. The daemon repeats it in its answer: one that does not has ignored it.
+/// Holds a [`Limit`], on any route. The daemon repeats it in its answer: one that does not has
+/// ignored it.
 pub const LIMIT_HEADER: &str = "shoal-limit";
 
 words! {

@@ -1,4 +1,5 @@
-//! The merged logs of a stack, a service or a task, with those of containers that were removed in the last day.
+//! The merged logs of a stack, a service or a task, with those of containers that were removed in
+//! the last day.
 
 use super::endpoint::{Endpoint, Lines, Method};
 use super::event::SilentNode;
@@ -30,13 +31,15 @@ pub struct LogsQuery {
     pub since: Option<String>,
     /// Leave out lines after this time. Not with `follow`.
     pub until: Option<String>,
-    /// Only the last so many lines of each container, and of each slot's removed containers together.
-    /// With `grep` or `until`, the last that pass them. The default is all.
+    /// Only the last so many lines of each container, and of each slot's removed containers
+    /// together. With `grep` or `until`, the last that pass them. The default is all.
     pub tail: Option<u64>,
-    /// Go on with new lines and new tasks. Lines then come as the nodes send them, and otherwise ordered by time.
+    /// Go on with new lines and new tasks. Lines then come as the nodes send them, and otherwise
+    /// ordered by time.
     #[serde(default)]
     pub follow: bool,
-    /// Only lines that match this regular expression of at most 1024 bytes. `(?i)` at its start ignores case.
+    /// Only lines that match this regular expression of at most 1024 bytes. `(?i)` at its start
+    /// ignores case.
     pub grep: Option<String>,
 }
 

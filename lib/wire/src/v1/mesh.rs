@@ -33,14 +33,17 @@ pub struct NodeCheck {
     #[serde(rename = "IPv6")]
     pub ipv6: Option<Ipv6Addr>,
     pub wire_guard: Option<WireGuard>,
-    /// The version of the network state that the node has applied. Null if it is not connected to the leader.
+    /// The version of the network state that the node has applied. Null if it is not connected to
+    /// the leader.
     pub applied_version: Option<u64>,
     /// The version that it should have applied; zero if it needs none.
     pub wanted_version: u64,
     pub peers: Vec<Peer>,
-    /// Published ports, such as `80/tcp`, that the node can't serve because one of its processes uses them.
+    /// Published ports, such as `80/tcp`, that the node can't serve because one of its processes
+    /// uses them.
     pub taken_ports: Vec<String>,
-    /// What the node's firewall stops. A sentence about a published port has the command that opens it.
+    /// What the node's firewall stops. A sentence about a published port has the command that opens
+    /// it.
     pub firewall_warnings: Vec<String>,
     /// Why the node gave no report.
     pub error: Option<String>,

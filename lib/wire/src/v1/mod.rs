@@ -1,10 +1,12 @@
 //! `/shoal/v1`: what Docker's API lacks.
 //!
-//! Each route is a constant of type [`Endpoint`], which names the types of its answer, query and body. The daemon's
-//! handler, the client's call and the OpenAPI document all take their types from that constant.
+//! Each route is a constant of type [`Endpoint`], which names the types of its answer, query and
+//! body. The daemon's handler, the client's call and the OpenAPI document all take their types from
+//! that constant.
 //!
-//! As in Docker's API, fields are in `PascalCase` with `ID` in capitals, query parameters are in `camelCase`, and times
-//! are RFC 3339 texts. The words of an enum are in `snake_case`. An unknown field or parameter in a request is an error.
+//! As in Docker's API, fields are in `PascalCase` with `ID` in capitals, query parameters are in
+//! `camelCase`, and times are RFC 3339 texts. The words of an enum are in `snake_case`. An unknown
+//! field or parameter in a request is an error.
 
 pub mod alert;
 pub mod allowance;

@@ -49,10 +49,11 @@ objects! {
         managers_left: u64,
         /// Without a quorum no task is replaced, and nothing can be changed.
         keeps_quorum: bool,
-        /// The services that would lose tasks, sorted by name. One whose `ServingMin` is 0 loses all replicas. One with
-        /// an `Obstacle` does not get them all back.
+        /// The services that would lose tasks, sorted by name. One whose `ServingMin` is 0 loses
+        /// all replicas. One with an `Obstacle` does not get them all back.
         services: Vec<ServicePlan>,
-        /// The volumes whose data is on the node. One with neither a copy nor a backup would be lost.
+        /// The volumes whose data is on the node. One with neither a copy nor a backup would be
+        /// lost.
         volumes: Vec<LostVolume>,
     }
 

@@ -14,7 +14,8 @@ pub const PLAN: Endpoint<Plan, (), PlanRequest> = Endpoint::new(
     "Predicts the effect of changes on each service that they touch. Nothing is changed.",
 );
 
-/// The changes to plan. A service may name the networks, secrets and configs of the same request without their ids.
+/// The changes to plan. A service may name the networks, secrets and configs of the same request
+/// without their ids.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PlanRequest {
@@ -57,7 +58,8 @@ pub struct ServicePlan {
     pub unlisted_tasks: u64,
     /// How many tasks go on running.
     pub kept_tasks: u64,
-    /// The fewest tasks that serve at any time. Null for a job, and for a service that is created or removed.
+    /// The fewest tasks that serve at any time. Null for a job, and for a service that is created
+    /// or removed.
     pub serving_min: Option<u64>,
     /// How long the update waits for monitor windows and delays.
     pub wait_seconds: Option<u64>,
@@ -110,7 +112,8 @@ pub struct PlannedTask {
     pub refusals: Vec<Refusal>,
 }
 
-/// What happens in a slot. `replace` stays on the node, and `wait` means that the new task finds no node.
+/// What happens in a slot. `replace` stays on the node, and `wait` means that the new task finds no
+/// node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskStep {

@@ -28,7 +28,8 @@ pub const CLOSE: Endpoint<PortReport> = Endpoint::new(
 );
 
 words! {
-    /// A manager is `failing` if it does not do what the settings say, and `unknown` if it gives no answer.
+    /// A manager is `failing` if it does not do what the settings say, and `unknown` if it gives no
+    /// answer.
     pub enum ListenerState {
         Listening = "listening",
         Closed = "closed",
@@ -48,9 +49,11 @@ objects! {
         /// The dashboard's address, while the port is open.
         #[serde(rename = "URL")]
         url: Option<String>,
-        /// Each way to the port as `HOST:PORT`: the name first, and then the addresses of the managers.
+        /// Each way to the port as `HOST:PORT`: the name first, and then the addresses of the
+        /// managers.
         addresses: Vec<String>,
-        /// The root certificate that clients verify the port with, in PEM. It is empty until the port is first opened.
+        /// The root certificate that clients verify the port with, in PEM. It is empty until the
+        /// port is first opened.
         root: String,
         /// The SHA-256 of that root, in hexadecimal.
         fingerprint: String,
@@ -82,7 +85,8 @@ objects! {
         port: Option<u16>,
         /// The name for browsers. An empty text removes it.
         name: Option<String>,
-        /// Replaces the root, ends all logins and removes all tokens. Only a caller without a login, as on a manager's socket, may set it.
+        /// Replaces the root, ends all logins and removes all tokens. Only a caller without a
+        /// login, as on a manager's socket, may set it.
         new_root: Option<bool>,
     }
 }

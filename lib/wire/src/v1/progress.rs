@@ -10,8 +10,8 @@ pub const PROGRESS: Endpoint<Progress> = Endpoint::new(
 );
 
 words! {
-    /// `settling` means that all tasks are ready, but not yet for a second. `paused` is about the update, and `failed`
-    /// about tasks that are not started again.
+    /// `settling` means that all tasks are ready, but not yet for a second. `paused` is about the
+    /// update, and `failed` about tasks that are not started again.
     pub enum Phase {
         Converging = "converging",
         Settling = "settling",
@@ -20,8 +20,9 @@ words! {
         Failed = "failed",
     }
 
-    /// A canary is `well` once it has answered 50 requests, and no worse than the stable version. It is `failing` if it
-    /// crashes, fails a quarter of its requests, or fails more of them than the stable version.
+    /// A canary is `well` once it has answered 50 requests, and no worse than the stable version.
+    /// It is `failing` if it crashes, fails a quarter of its requests, or fails more of them than
+    /// the stable version.
     pub enum CanaryHealth {
         Unproven = "unproven",
         Well = "well",

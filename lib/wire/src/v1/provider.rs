@@ -1,4 +1,5 @@
-//! The providers of OpenID Connect, their users, and logins through them. See docs/reference/single-sign-on.md.
+//! The providers of OpenID Connect, their users, and logins through them. See
+//! docs/reference/single-sign-on.md.
 
 use super::endpoint::{Endpoint, Method};
 use super::identity::Grant;
@@ -59,7 +60,8 @@ pub const LOG_IN_JOB: Endpoint<ProviderSession, (), JobToken> =
     Endpoint::new(Method::Post, "/login/job", "Trades the token of a CI job for a session, once.");
 
 words! {
-    /// Whom a provider vouches for: people, or the jobs of GitHub Actions, of GitLab or of another CI system.
+    /// Whom a provider vouches for: people, or the jobs of GitHub Actions, of GitLab or of another
+    /// CI system.
     pub enum ProviderType {
         People = "people",
         GitHub = "github",
@@ -73,7 +75,8 @@ objects! {
     pub struct NewProvider {
         name: String,
         r#type: ProviderType,
-        /// The URL in the claim `iss` of its tokens. The default is that of github.com or gitlab.com, for those types.
+        /// The URL in the claim `iss` of its tokens. The default is that of github.com or
+        /// gitlab.com, for those types.
         issuer: Option<String>,
         /// The cluster's id at a provider for people.
         #[serde(rename = "ClientID")]
@@ -90,7 +93,8 @@ objects! {
 
     /// A provider that was added.
     pub struct AddedProvider {
-        /// The address that a provider for people must allow as a redirect. Null while the access port is closed.
+        /// The address that a provider for people must allow as a redirect. Null while the access
+        /// port is closed.
         #[serde(rename = "RedirectURL")]
         redirect_url: Option<String>,
         warnings: Vec<String>,

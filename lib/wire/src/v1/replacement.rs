@@ -10,9 +10,10 @@ pub const REPLACEMENT: Endpoint<Replacement> = Endpoint::new(
 );
 
 words! {
-    /// Where a volume's data comes from afterwards: by a `move` from the node itself, by a `failover` from a standby copy,
-    /// or by a `restore` from a backup. An `emptied` volume stands apart, and follows the failover of others without its
-    /// data. A global service makes a `per_node` volume anew. The tasks of a `stranded` one wait.
+    /// Where a volume's data comes from afterwards: by a `move` from the node itself, by a
+    /// `failover` from a standby copy, or by a `restore` from a backup. An `emptied` volume stands
+    /// apart, and follows the failover of others without its data. A global service makes a
+    /// `per_node` volume anew. The tasks of a `stranded` one wait.
     pub enum Rescue {
         Stranded = "stranded",
         Move = "move",
@@ -31,7 +32,8 @@ objects! {
         lost: bool,
         /// The volumes whose data is on the node, sorted by name.
         volumes: Vec<HeldVolume>,
-        /// The constraints that only this node meets, by something other than its role and its labels.
+        /// The constraints that only this node meets, by something other than its role and its
+        /// labels.
         pins: Vec<Pin>,
         /// Sentences about other data on the node.
         notes: Vec<String>,

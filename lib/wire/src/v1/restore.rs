@@ -27,9 +27,9 @@ pub const REHEARSE: Endpoint<(), (), NewRehearsal> = Endpoint::new(
 /// The header of [`FILE`] with a [`ChosenBackup`] as JSON, in base 64.
 pub const BACKUP_HEADER: &str = "shoal-backup";
 
-/// What a backup is to the cluster: `known`, it has seen it being made; `older`, it has a volume's id and is from before
-/// the cluster's record; `unrecorded`, it has a volume's id, but the record lacks it; `foreign`, it is of no volume of
-/// this cluster.
+/// What a backup is to the cluster: `known`, it has seen it being made; `older`, it has a volume's
+/// id and is from before the cluster's record; `unrecorded`, it has a volume's id, but the record
+/// lacks it; `foreign`, it is of no volume of this cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupStanding {
@@ -40,8 +40,8 @@ pub enum BackupStanding {
     Foreign,
 }
 
-/// What to take if the repository has newer backups than the cluster knows: the last `known` one, or the `newest` with
-/// the volume's id that is not from the future.
+/// What to take if the repository has newer backups than the cluster knows: the last `known` one,
+/// or the `newest` with the volume's id that is not from the future.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Preference {
@@ -52,13 +52,16 @@ pub enum Preference {
 objects! {
     /// The body of [`RESTORE`].
     pub struct NewRestore {
-        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id starts each restore once.
+        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id
+        /// starts each restore once.
         #[serde(rename = "ID")]
         id: String,
     } omitempty {
-        /// A volume's id, its name, or `NAME@NODE`. A name that the cluster does not know becomes a new volume.
+        /// A volume's id, its name, or `NAME@NODE`. A name that the cluster does not know becomes a
+        /// new volume.
         volume: Option<String>,
-        /// In place of `Volume`: each volume of the repository that the cluster lacks, or whose data is lost.
+        /// In place of `Volume`: each volume of the repository that the cluster lacks, or whose
+        /// data is lost.
         all: bool,
         /// Restores into the volume of this name, and leaves the original as it is.
         #[serde(rename = "As")]
@@ -67,11 +70,13 @@ objects! {
         only: bool,
         /// The repository. The default is the volume's.
         from: Option<String>,
-        /// The name of the secret with its credentials. The default is the one that the cluster knows for it, or `backup`.
+        /// The name of the secret with its credentials. The default is the one that the cluster
+        /// knows for it, or `backup`.
         secret: Option<String>,
         /// Later backups are left out.
         at: Option<String>,
-        /// The id of restic's snapshot, or its start. Another volume's backup is taken only by this.
+        /// The id of restic's snapshot, or its start. Another volume's backup is taken only by
+        /// this.
         snapshot: Option<String>,
         /// Without it or `Snapshot`, a doubt is answered with the code `choice_needed`.
         prefer: Option<Preference>,
@@ -79,14 +84,16 @@ objects! {
         node: Option<String>,
         /// Confirms that the holder is switched off. This is required while it does not answer.
         node_is_off: bool,
-        /// Accepts that the volumes of a task are not of one instant afterwards, which may corrupt a database.
+        /// Accepts that the volumes of a task are not of one instant afterwards, which may corrupt
+        /// a database.
         force: bool,
     }
 
     /// The answer of [`RESTORE`].
     pub struct Restores {
         begun: Vec<BegunRestore>,
-        /// With `All`, the volumes that are not restored. Otherwise a refusal is the error of the request.
+        /// With `All`, the volumes that are not restored. Otherwise a refusal is the error of the
+        /// request.
         refused: Vec<Error>,
         /// What else the user should know.
         notes: Vec<String>,
@@ -118,7 +125,8 @@ objects! {
 
     /// The body of [`REHEARSE`].
     pub struct NewRehearsal {
-        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id makes one rehearsal.
+        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id
+        /// makes one rehearsal.
         #[serde(rename = "ID")]
         id: String,
     }
@@ -158,7 +166,8 @@ pub struct FileQuery {
     pub path: String,
     /// The repository. The default is the volume's.
     pub from: Option<String>,
-    /// The name of the secret with its credentials. The default is the one that the cluster knows for it, or `backup`.
+    /// The name of the secret with its credentials. The default is the one that the cluster knows
+    /// for it, or `backup`.
     pub secret: Option<String>,
     /// Later backups are left out.
     pub at: Option<String>,
@@ -166,6 +175,7 @@ pub struct FileQuery {
     pub snapshot: Option<String>,
     /// What to take if the repository has newer backups than the cluster knows.
     pub prefer: Option<Preference>,
-    /// The node that reads the repository. Without it, the nodes that back up to it are tried, and then managers.
+    /// The node that reads the repository. Without it, the nodes that back up to it are tried, and
+    /// then managers.
     pub node: Option<String>,
 }

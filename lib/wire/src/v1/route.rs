@@ -59,7 +59,8 @@ pub struct RouteStatus {
     pub service_name: String,
     /// Traefik's labels made the route.
     pub from_labels: bool,
-    /// The route refuses every request, because a router of those labels keeps them from `ServiceName`.
+    /// The route refuses every request, because a router of those labels keeps them from
+    /// `ServiceName`.
     #[serde(default)]
     pub closed: bool,
     /// The number of users of basic authentication that stand in those labels.
@@ -82,8 +83,9 @@ pub struct RouteStatus {
 }
 
 words! {
-    /// What a visitor of a route meets. An `impaired` route serves, but has a problem. A `failing` one fails most of its
-    /// requests, and one that is `down` has no proxy or no task that answers. The service of a `stopped` one is scaled to zero.
+    /// What a visitor of a route meets. An `impaired` route serves, but has a problem. A `failing`
+    /// one fails most of its requests, and one that is `down` has no proxy or no task that answers.
+    /// The service of a `stopped` one is scaled to zero.
     pub enum RouteState {
         Unknown = "unknown",
         Serving = "serving",

@@ -12,7 +12,8 @@ pub const ROUTE_TRAFFIC: Endpoint<RouteTraffic, TrafficQuery> = Endpoint::new(
     "Reads the requests, errors and latency of each route and version, for up to a day.",
 );
 
-/// Whose requests are wanted, and when. Routes and services that were removed are still found by their names.
+/// Whose requests are wanted, and when. Routes and services that were removed are still found by
+/// their names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TrafficQuery {
@@ -22,7 +23,8 @@ pub struct TrafficQuery {
     pub service: Option<String>,
     /// The length of the time span: 1 to 86,400, and 3,600 by default.
     pub seconds: Option<u32>,
-    /// The end of the time span in seconds since 1970, and now by default. It lies in the last step.
+    /// The end of the time span in seconds since 1970, and now by default. It lies in the last
+    /// step.
     pub until: Option<u64>,
     /// The most steps into which the span is divided: 1 to 720, and 120 by default.
     pub points: Option<u32>,
@@ -37,7 +39,8 @@ pub struct RouteTraffic {
     pub step_seconds: u32,
     /// Sorted by route, service and version.
     pub series: Vec<TrafficSeries>,
-    /// There were more than 100 series, and the quietest are missing or incomplete. Ask for one route or service.
+    /// There were more than 100 series, and the quietest are missing or incomplete. Ask for one
+    /// route or service.
     pub truncated: bool,
     /// The nodes whose share is missing.
     pub silent_nodes: Vec<UsageGap>,
@@ -50,8 +53,9 @@ pub struct TrafficSeries {
     /// `HOST[/PATH]`.
     pub route: String,
     pub service: String,
-    /// The version in the service's history that the tasks were made from, or 0 if that was not recorded. It is null
-    /// for requests that went to no task, such as redirects and refused logins.
+    /// The version in the service's history that the tasks were made from, or 0 if that was not
+    /// recorded. It is null for requests that went to no task, such as redirects and refused
+    /// logins.
     pub version: Option<u64>,
     pub total: TrafficTotal,
     pub requests: Vec<u64>,
@@ -64,7 +68,8 @@ pub struct TrafficSeries {
     pub p95_ms: Vec<Option<u64>>,
 }
 
-/// The requests of the whole time span. A request's time ends with the head of its answer, or when its client leaves.
+/// The requests of the whole time span. A request's time ends with the head of its answer, or when
+/// its client leaves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct TrafficTotal {
@@ -77,7 +82,8 @@ pub struct TrafficTotal {
     pub abandoned: u64,
     /// The mean time in microseconds.
     pub mean_us: u64,
-    /// Half of the requests took at most so many milliseconds. This is the end of a bucket of a histogram.
+    /// Half of the requests took at most so many milliseconds. This is the end of a bucket of a
+    /// histogram.
     pub p50_ms: u64,
     /// The same for 95 % of the requests.
     pub p95_ms: u64,

@@ -97,7 +97,8 @@ pub struct SpecVersion {
     /// Counts from 1.
     pub version: u64,
     pub created_at: String,
-    /// Who made this version: the name of a login, or `USER@NODE`. Null if the cluster did, as in an automatic rollback.
+    /// Who made this version: the name of a login, or `USER@NODE`. Null if the cluster did, as in
+    /// an automatic rollback.
     pub author: Option<String>,
     pub rollout: Rollout,
     #[schemars(with = "DockerObject")]
@@ -135,8 +136,8 @@ pub struct SteerQuery {
     pub to: Option<u64>,
 }
 
-/// What to do with an update. `abort` returns to the last version that reached every task. `promote` rolls out
-/// the version of a canary.
+/// What to do with an update. `abort` returns to the last version that reached every task.
+/// `promote` rolls out the version of a canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SteerAction {
@@ -194,6 +195,7 @@ pub struct ChosenTask {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TunnelQuery {
-    /// A TCP port in the task. Without it, the tunnel leads to Docker's routes for the task's execs and files.
+    /// A TCP port in the task. Without it, the tunnel leads to Docker's routes for the task's execs
+    /// and files.
     pub port: Option<NonZeroU16>,
 }

@@ -96,7 +96,8 @@ words! {
         Superseded = "superseded",
     }
 
-    /// A service that is `waiting` or `skipped` has its old spec. In the other stages it has the new one.
+    /// A service that is `waiting` or `skipped` has its old spec. In the other stages it has the
+    /// new one.
     pub enum Stage {
         Waiting = "waiting",
         Released = "released",
@@ -105,9 +106,9 @@ words! {
         Skipped = "skipped",
     }
 
-    /// The version that a service runs, measured by the newest deployment. `both`: an update, a rollback or a canary is
-    /// unfinished. `job`: it is a one-off job that the deployment has started. `other`: another command has changed it.
-    /// `nothing`: it does not exist.
+    /// The version that a service runs, measured by the newest deployment. `both`: an update, a
+    /// rollback or a canary is unfinished. `job`: it is a one-off job that the deployment has
+    /// started. `other`: another command has changed it. `nothing`: it does not exist.
     pub enum RunningVersion {
         Unchanged = "unchanged",
         Previous = "previous",
@@ -123,10 +124,11 @@ words! {
 }
 
 objects! {
-    /// One version of a stack. Every object that is not external needs the label `com.docker.stack.namespace`.
+    /// One version of a stack. Every object that is not external needs the label
+    /// `com.docker.stack.namespace`.
     pub struct DeployRequest {
-        /// The stack's newest `DeploymentID` when the caller began, or empty if it had none. If another deployment was
-        /// committed since, this one is refused with status 409.
+        /// The stack's newest `DeploymentID` when the caller began, or empty if it had none. If
+        /// another deployment was committed since, this one is refused with status 409.
         follows: String,
         /// The resolved Compose file without the data of secrets. It is kept, and not interpreted.
         file: String,
@@ -145,7 +147,8 @@ objects! {
         build_log: String,
     }
 
-    /// Where a version came from. A text that is not known is empty. Events and alerts show all of it.
+    /// Where a version came from. A text that is not known is empty. Events and alerts show all of
+    /// it.
     pub struct Release {
         /// The whole id of the commit.
         commit: String,
@@ -186,9 +189,11 @@ objects! {
         timeout_ms: Option<u64>,
     }
     omitempty {
-        /// Try the version on this percentage of the requests, from 1 to 100, until it is promoted or aborted.
+        /// Try the version on this percentage of the requests, from 1 to 100, until it is promoted
+        /// or aborted.
         canary: Option<u8>,
-        /// Makes a new stack a preview, which the leader removes this long after its last deployment.
+        /// Makes a new stack a preview, which the leader removes this long after its last
+        /// deployment.
         expires_after_ms: Option<u64>,
     }
 
@@ -218,7 +223,8 @@ objects! {
         #[schemars(with = "DockerObject")]
         spec: ServiceSpec,
         depends_on: Vec<Dependency>,
-        /// As the header `X-Registry-Auth`. Without it, the service keeps the credentials that it has.
+        /// As the header `X-Registry-Auth`. Without it, the service keeps the credentials that it
+        /// has.
         registry_auth: Option<String>,
     }
 
@@ -290,7 +296,8 @@ objects! {
         kind: String,
         name: String,
         action: ChangeAction,
-        /// Whether a new version replaces the file in running tasks, and the signal that they then get.
+        /// Whether a new version replaces the file in running tasks, and the signal that they then
+        /// get.
         in_place: bool,
         signal: Option<String>,
     }
@@ -323,9 +330,11 @@ objects! {
         notes: BTreeMap<String, ServiceNotes>,
     }
 
-    /// What other routes say about a service of a deployment, so that a client need not ask for each.
+    /// What other routes say about a service of a deployment, so that a client need not ask for
+    /// each.
     pub struct ServiceNotes {
-        /// Why it has not converged. One line in each second has it, from two seconds after the release.
+        /// Why it has not converged. One line in each second has it, from two seconds after the
+        /// release.
         explanation: Option<Explanation>,
         /// Those of its progress, from the moment at which it has converged or failed.
         warnings: Vec<String>,
@@ -350,7 +359,8 @@ objects! {
 
     /// One version of a stack.
     pub struct StackVersion {
-        /// Counts from 1. Deploying the same content again keeps the number, and changes `DeploymentID`.
+        /// Counts from 1. Deploying the same content again keeps the number, and changes
+        /// `DeploymentID`.
         version: u64,
         #[serde(rename = "DeploymentID")]
         deployment_id: String,
@@ -394,7 +404,8 @@ objects! {
         file: String,
         /// The image of each service, with its digest if it was pinned.
         images: BTreeMap<String, String>,
-        /// The version of the data of each secret. Null if the deployment ended before it was written.
+        /// The version of the data of each secret. Null if the deployment ended before it was
+        /// written.
         secrets: BTreeMap<String, Option<u64>>,
         configs: BTreeMap<String, Option<u64>>,
     }

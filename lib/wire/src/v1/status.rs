@@ -15,8 +15,9 @@ pub const WATCH_STATUS: Endpoint<Lines<Status>> = Endpoint::new(
 );
 
 words! {
-    /// What a status covers. A manager reports on the `cluster`. A node without a running manager is a `worker`, and a
-    /// daemon outside of a cluster is an `engine`: both report only on their own machine.
+    /// What a status covers. A manager reports on the `cluster`. A node without a running manager
+    /// is a `worker`, and a daemon outside of a cluster is an `engine`: both report only on their
+    /// own machine.
     pub enum Scope {
         Engine = "engine",
         Worker = "worker",
@@ -41,8 +42,9 @@ words! {
         Container = "container",
     }
 
-    /// A request that helps against a condition and loses no data. It is about the condition's subject, except that
-    /// `abort_deployment` is about the subject's stack, and `test_receiver` about a receiver of alerts.
+    /// A request that helps against a condition and loses no data. It is about the condition's
+    /// subject, except that `abort_deployment` is about the subject's stack, and `test_receiver`
+    /// about a receiver of alerts.
     pub enum CureKind {
         BackUp = "back_up",
         SetUpBackups = "set_up_backups",
@@ -99,8 +101,8 @@ objects! {
         since: String,
         /// One line for people, which names the subject. It holds no password.
         reason: String,
-        /// What a task, a node or another program has said about it. It may hold a password, so it is empty on the
-        /// read-only socket.
+        /// What a task, a node or another program has said about it. It may hold a password, so it
+        /// is empty on the read-only socket.
         quote: String,
         /// What it means for visitors and for data, in whole sentences. It names no object.
         meaning: String,

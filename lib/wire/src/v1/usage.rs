@@ -1,4 +1,5 @@
-//! The counters of nodes and their containers. Nothing is sampled or kept: the load is the difference of two readings.
+//! The counters of nodes and their containers. Nothing is sampled or kept: the load is the
+//! difference of two readings.
 
 use super::endpoint::{Endpoint, Method};
 use schemars::JsonSchema;
@@ -23,7 +24,8 @@ pub struct NodeUsage {
     pub error: Option<String>,
 }
 
-/// The counters of one machine. Nodes also send this to each other, so a field that is added needs a default.
+/// The counters of one machine. Nodes also send this to each other, so a field that is added needs
+/// a default.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Reading {

@@ -13,19 +13,21 @@ pub const USAGE_HISTORY: Endpoint<UsageHistory, UsageQuery> = Endpoint::new(
     "Reads what the cluster, a node, a stack, a service, a task or a container has used, for up to a day.",
 );
 
-/// Whose usage is wanted, and when. At most one of `stack`, `service`, `task` and `container` may be given. With none
-/// of them, the answer is about machines.
+/// Whose usage is wanted, and when. At most one of `stack`, `service`, `task` and `container` may
+/// be given. With none of them, the answer is about machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UsageQuery {
-    /// Asks only this node: a name, an id, or `self`, which also works on a worker and outside of a cluster.
+    /// Asks only this node: a name, an id, or `self`, which also works on a worker and outside of a
+    /// cluster.
     pub node: Option<String>,
     pub stack: Option<String>,
     /// A name, or at least 12 characters of an id. A service that was removed is found by its name.
     pub service: Option<String>,
     /// At least 12 characters of an id.
     pub task: Option<String>,
-    /// A name, or at least 12 characters of an id. Without `node`, the container is one of this node.
+    /// A name, or at least 12 characters of an id. Without `node`, the container is one of this
+    /// node.
     pub container: Option<String>,
     /// The length of the time span: 1 to 86,400, and 3,600 by default.
     pub seconds: Option<u32>,
@@ -42,16 +44,19 @@ pub struct UsageHistory {
     /// The end of each step in seconds since 1970, oldest first.
     pub times: Vec<u64>,
     pub step_seconds: u32,
-    /// All that was asked for together. For the cluster or a node, that is the whole of the machines.
+    /// All that was asked for together. For the cluster or a node, that is the whole of the
+    /// machines.
     pub total: UsageSeries,
-    /// The nodes of the cluster; the services and other containers of a node; the services of a stack; the replicas
-    /// of a service. They are sorted by name. Of more than 32, the largest are kept, but every node is.
+    /// The nodes of the cluster; the services and other containers of a node; the services of a
+    /// stack; the replicas of a service. They are sorted by name. Of more than 32, the largest are
+    /// kept, but every node is.
     pub parts: Vec<UsageSeries>,
     /// The nodes whose share is missing.
     pub silent_nodes: Vec<UsageGap>,
 }
 
-/// Rates are the mean of a step, and amounts its peak. An entry is `null` if nothing ran or nothing was recorded.
+/// Rates are the mean of a step, and amounts its peak. An entry is `null` if nothing ran or nothing
+/// was recorded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct UsageSeries {

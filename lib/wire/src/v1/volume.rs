@@ -97,16 +97,19 @@ pub struct Volume {
     pub options: BTreeMap<String, String>,
     /// The slots whose tasks run only where this volume is.
     pub bound_slots: Vec<Slot>,
-    /// The slots of present services that mount it, as `db.1`. A service that is not bound to it has no slot.
+    /// The slots of present services that mount it, as `db.1`. A service that is not bound to it
+    /// has no slot.
     pub used_by: Vec<String>,
     /// The node has reported that the volume's directory exists.
     pub materialized: bool,
     /// The volume has no data yet, and no task gets it. A restore that has failed leaves it so.
     pub awaits_data: bool,
-    /// The cluster was recovered, and a disk may have newer data than this record. No task is started or stopped.
+    /// The cluster was recovered, and a disk may have newer data than this record. No task is
+    /// started or stopped.
     #[serde(default)]
     pub in_doubt: bool,
-    /// The data is on storage that all nodes reach, and this object stands for one node's way to it.
+    /// The data is on storage that all nodes reach, and this object stands for one node's way to
+    /// it.
     pub shared: bool,
     /// Why the volume is not as its policy or its operation asks, and what would help.
     pub problem: Option<String>,
@@ -145,21 +148,25 @@ pub struct Volume {
     pub last_operation: Option<EndedOperation>,
     /// Data of earlier epochs that is still on a node.
     pub former: Vec<FormerData>,
-    /// The ids of the other volumes that tasks write together with this one. They are taken at one instant.
+    /// The ids of the other volumes that tasks write together with this one. They are taken at one
+    /// instant.
     #[serde(default)]
     pub together: Vec<String>,
-    /// A sentence for each btrfs image of the volume that is nearly full, or can't grow to what its size needs.
+    /// A sentence for each btrfs image of the volume that is nearly full, or can't grow to what its
+    /// size needs.
     #[serde(default)]
     pub shortages: Vec<String>,
     /// The stack that it belongs to.
     #[serde(default)]
     pub stack: Option<String>,
-    /// The settings that its services declare, as with `x-backup`. They replace those in `Policy` only when they change.
+    /// The settings that its services declare, as with `x-backup`. They replace those in `Policy`
+    /// only when they change.
     #[serde(default)]
     pub declared: VolumePolicy,
 }
 
-/// Whether a volume's holder answers. `silent` means that it does not, and does not count as down yet.
+/// Whether a volume's holder answers. `silent` means that it does not, and does not count as down
+/// yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HolderState {
@@ -191,7 +198,8 @@ pub enum OperationKind {
     Adoption,
 }
 
-/// The steps of an operation. Tasks run only during `staging`, and only `activating` can't be cancelled.
+/// The steps of an operation. Tasks run only during `staging`, and only `activating` can't be
+/// cancelled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationStep {
@@ -237,7 +245,8 @@ objects! {
         pause_ms: u64,
         /// Trouble that left the backup good.
         warning: Option<String>,
-        /// Why it is not of one instant with the backups of the other volumes of its tasks, although their settings allow that.
+        /// Why it is not of one instant with the backups of the other volumes of its tasks,
+        /// although their settings allow that.
         split: Option<String>,
     }
 
@@ -251,7 +260,8 @@ objects! {
         failed: Option<FailedBackup>,
     }
 
-    /// A check of a repository. It has looked at all of its structure, and has read one part of its data.
+    /// A check of a repository. It has looked at all of its structure, and has read one part of its
+    /// data.
     pub struct FinishedCheck {
         #[serde(rename = "ID")]
         id: String,
@@ -306,13 +316,15 @@ objects! {
         node_id: String,
         node: String,
         epoch: u64,
-        /// It stays until the user removes it. Otherwise it goes once a task has run on the new data.
+        /// It stays until the user removes it. Otherwise it goes once a task has run on the new
+        /// data.
         kept: bool,
         /// The local volume as which the node has set it aside. Null until the node has done so.
         name: Option<String>,
     }
 
-    /// A local volume with data that has been a cluster volume's. It is never pruned, and can be adopted.
+    /// A local volume with data that has been a cluster volume's. It is never pruned, and can be
+    /// adopted.
     pub struct SetAsideData {
         #[serde(rename = "NodeID")]
         node_id: String,
@@ -331,13 +343,15 @@ objects! {
 
     /// The body of [`ADOPT`].
     pub struct Adoption {
-        /// The id of the operation, and of the volume if that is new: 25 random digits of base 36, beginning with a digit.
+        /// The id of the operation, and of the volume if that is new: 25 random digits of base 36,
+        /// beginning with a digit.
         #[serde(rename = "ID")]
         id: String,
-        /// The name or id of the node that has the data. Without it, the one that has set it aside, or else the holder.
+        /// The name or id of the node that has the data. Without it, the one that has set it aside,
+        /// or else the holder.
         node: Option<String>,
-        /// The name of a local volume, which is renamed, or the absolute path of a folder, which is copied. Without it,
-        /// the local volume that has the volume's name.
+        /// The name of a local volume, which is renamed, or the absolute path of a folder, which is
+        /// copied. Without it, the local volume that has the volume's name.
         from: Option<String>,
         /// Confirms that the holder is switched off. This is required while it does not answer.
         node_is_off: bool,
@@ -354,14 +368,16 @@ objects! {
 
     /// The body of [`BACK_UP`] and [`CHECK`].
     pub struct NewBackup {
-        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id makes one backup.
+        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id
+        /// makes one backup.
         #[serde(rename = "ID")]
         id: String,
     }
 
     /// The body of [`RESTORE_NEW`].
     pub struct NewVolume {
-        /// The id of the operation and of the volume: 25 random digits of base 36, beginning with a digit.
+        /// The id of the operation and of the volume: 25 random digits of base 36, beginning with a
+        /// digit.
         #[serde(rename = "ID")]
         id: String,
         name: String,
@@ -377,7 +393,8 @@ objects! {
     pub struct BackupSource {
         /// The repository.
         from: String,
-        /// The name of the secret with its credentials. The default is the one that the cluster knows for it, or `backup`.
+        /// The name of the secret with its credentials. The default is the one that the cluster
+        /// knows for it, or `backup`.
         secret: Option<String>,
         /// The name of the volume that was backed up.
         volume: String,
@@ -410,7 +427,8 @@ objects! {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NewOperation {
-    /// 25 random digits of base 36, beginning with a digit. A repeated request with one id starts one operation.
+    /// 25 random digits of base 36, beginning with a digit. A repeated request with one id starts
+    /// one operation.
     #[serde(rename = "ID")]
     pub id: String,
     pub kind: OperationKind,
@@ -420,7 +438,8 @@ pub struct NewOperation {
     /// Confirms that the holder is switched off. This is required while it does not answer.
     #[serde(default)]
     pub node_is_off: bool,
-    /// Accepts that the volumes of a task are not of one instant afterwards, which may corrupt a database.
+    /// Accepts that the volumes of a task are not of one instant afterwards, which may corrupt a
+    /// database.
     #[serde(default)]
     pub force: bool,
     /// Required for a restore, and refused otherwise.
@@ -434,10 +453,13 @@ pub struct NewOperation {
 pub struct BackupsQuery {
     /// The repository. The default is that of `volume`.
     pub from: Option<String>,
-    /// The name of the secret with its credentials. The default is the one that the cluster knows for it, or `backup`.
+    /// The name of the secret with its credentials. The default is the one that the cluster knows
+    /// for it, or `backup`.
     pub secret: Option<String>,
-    /// Only the backups under this volume's name, without those of the cluster's other volumes with that name.
+    /// Only the backups under this volume's name, without those of the cluster's other volumes with
+    /// that name.
     pub volume: Option<String>,
-    /// The node that reads the repository. Without it, the nodes that back up to it are tried, and then managers.
+    /// The node that reads the repository. Without it, the nodes that back up to it are tried, and
+    /// then managers.
     pub node: Option<String>,
 }

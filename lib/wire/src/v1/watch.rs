@@ -25,7 +25,8 @@ pub struct WatchQuery {
     pub kinds: Option<String>,
     /// Only this service and its tasks, by name or id.
     pub service: Option<String>,
-    /// Resume after this position of a `synced` line. The other parameters must be the same as before.
+    /// Resume after this position of a `synced` line. The other parameters must be the same as
+    /// before.
     pub since: Option<u64>,
     /// Without `since`, begin with the next change instead of with all objects.
     #[serde(default)]
@@ -41,7 +42,8 @@ pub struct WatchQuery {
     rename_all_fields = "PascalCase"
 )]
 pub enum WatchLine {
-    /// Forget all objects: those that exist follow. This begins a new watch, and one whose position is too old.
+    /// Forget all objects: those that exist follow. This begins a new watch, and one whose position
+    /// is too old.
     Reset,
     /// A service with its `ServiceStatus`.
     Service(#[schemars(with = "DockerObject")] Box<Service>),
@@ -60,7 +62,8 @@ pub enum WatchLine {
         #[serde(rename = "ID")]
         id: String,
     },
-    /// The lines so far add up to the cluster's state at this position. It is sent at least every 10 seconds.
+    /// The lines so far add up to the cluster's state at this position. It is sent at least every
+    /// 10 seconds.
     Synced {
         position: u64,
     },

@@ -46,8 +46,8 @@ impl std::fmt::Display for Measured {
     }
 }
 
-/// Runs `clients` of `write(client, value)` for `time`, after a warm-up, and measures the resource use of the members
-/// at `pids`.
+/// Runs `clients` of `write(client, value)` for `time`, after a warm-up, and measures the resource
+/// use of the members at `pids`.
 pub(crate) async fn run<F, Fut>(
     clients: u32,
     time: Duration,

@@ -1,4 +1,5 @@
-//! Raft writes per second of three managers, beside three etcd members, by one load generator on one disk.
+//! Raft writes per second of three managers, beside three etcd members, by one load generator on
+//! one disk.
 //!
 //! ```text
 //! cargo xtask bench raft writes [SECONDS [ROUNDS]]  ours and etcd in turn, at 1, 64 and

@@ -246,8 +246,8 @@ impl Managers {
         Ok(())
     }
 
-    /// Kills the leader, and returns how long it took until another one acknowledged a write. The killed one is started
-    /// again afterwards.
+    /// Kills the leader, and returns how long it took until another one acknowledged a write. The
+    /// killed one is started again afterwards.
     pub(crate) async fn kill_leader(&mut self) -> anyhow::Result<Duration> {
         let (leader, _) = self.client.find_leader().await?;
         let place = usize::try_from(leader)? - 1;
@@ -261,8 +261,8 @@ impl Managers {
         Ok(took)
     }
 
-    /// Drops every packet to and from the leader, and returns how long it took until another one acknowledged a write.
-    /// Needs a network namespace of its own.
+    /// Drops every packet to and from the leader, and returns how long it took until another one
+    /// acknowledged a write. Needs a network namespace of its own.
     pub(crate) async fn cut_leader(&mut self) -> anyhow::Result<Duration> {
         let (leader, _) = self.client.find_leader().await?;
         let port = addr(leader).port();
@@ -337,7 +337,8 @@ impl Client {
         Ok(call(&self.endpoint, addr(id), expect, Method::Control, request, limit).await?)
     }
 
-    /// Writes until a manager other than `leader` acknowledges, and returns the time elapsed from `since`.
+    /// Writes until a manager other than `leader` acknowledges, and returns the time elapsed from
+    /// `since`.
     async fn written_elsewhere(&self, leader: u64, since: Instant) -> anyhow::Result<Duration> {
         let value = "x".repeat(crate::load::VALUE_BYTES);
         while since.elapsed() < DEADLINE {
@@ -353,7 +354,8 @@ impl Client {
         bail!("nobody took over")
     }
 
-    /// Waits until a leader hears from all three: a cluster of two would meet the next fault otherwise.
+    /// Waits until a leader hears from all three: a cluster of two would meet the next fault
+    /// otherwise.
     async fn all_reachable(&mut self) -> anyhow::Result<()> {
         let started = Instant::now();
         while started.elapsed() < DEADLINE {

@@ -211,8 +211,8 @@ impl Cluster {
         self.on_leader(&format!("member {id} to be added"), add).await;
     }
 
-    /// Repeats an idempotent step of a setup until it succeeds. On a busy machine an election can interrupt it, and a
-    /// member can look unreachable for a moment.
+    /// Repeats an idempotent step of a setup until it succeeds. On a busy machine an election can
+    /// interrupt it, and a member can look unreachable for a moment.
     pub(super) async fn on_leader(
         &self,
         what: &str,

@@ -279,7 +279,8 @@ async fn entry_of_a_newer_feature_level_stops_the_role_on_every_member() {
         Leadership::Stopped { reason } => Some(reason.clone()),
         Leadership::Leader { .. } | Leadership::Follower { .. } => None,
     };
-    // Without a majority the last one never learns that the entry is committed; it must not pass it either.
+    // Without a majority the last one never learns that the entry is committed; it must not pass it
+    // either.
     eventually("a majority to stop", || (1..=3).filter_map(stopped).count() >= 2).await;
     for reason in (1..=3).filter_map(stopped) {
         assert!(reason.contains("needs store feature level 99"), "{reason}");

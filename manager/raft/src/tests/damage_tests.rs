@@ -26,7 +26,8 @@ async fn damage_at_start(cluster: &mut Cluster, id: u64) -> LogError {
     }
 }
 
-/// Takes a follower's disk back to before write 1, which it has acknowledged to a leader that still leads.
+/// Takes a follower's disk back to before write 1, which it has acknowledged to a leader that still
+/// leads.
 async fn with_a_follower_gone_back(count: u64) -> (Cluster, u64) {
     loop {
         let mut cluster = Cluster::of(count).await;
@@ -47,7 +48,8 @@ async fn with_a_follower_gone_back(count: u64) -> (Cluster, u64) {
         cluster.stop(follower).await;
         put_back(&old);
         cluster.start(follower).await.unwrap();
-        // On a busy machine an election can get in between, and a new leader knows of no acknowledgement.
+        // On a busy machine an election can get in between, and a new leader knows of no
+        // acknowledgement.
         let still_leads = || cluster.handle(leader).metrics().vote == vote;
         let has_stopped = || cluster.handle(follower).restart().is_some();
         let is_filled = || cluster.store(follower).view().node(written_id(1)).is_some();

@@ -15,7 +15,8 @@ struct Faults {
     sync: Arc<AtomicBool>,
     write: Arc<AtomicBool>,
     unsynced: Arc<Mutex<Vec<Unsynced>>>,
-    /// The file behind each name. A file is created under one name, and writing continues under another.
+    /// The file behind each name. A file is created under one name, and writing continues under
+    /// another.
     names: Arc<Mutex<BTreeMap<PathBuf, u64>>>,
 }
 

@@ -1,4 +1,5 @@
-//! The journal against a model: whatever was written, truncated, purged and deleted, a start finds the log as it was.
+//! The journal against a model: whatever was written, truncated, purged and deleted, a start finds
+//! the log as it was.
 
 use crate::journal::{Journal, LogImage};
 use crate::segment::{self, SegmentWriter};
@@ -198,7 +199,8 @@ fn files(log: &Log) -> BTreeMap<String, Vec<u8>> {
     names.map(|name| (name.clone(), std::fs::read(log.dir.path().join(name)).unwrap())).collect()
 }
 
-/// Checks that `log` is refused as damaged and stays untouched, once its file `name` has `content`. Then mends it.
+/// Checks that `log` is refused as damaged and stays untouched, once its file `name` has `content`.
+/// Then mends it.
 fn assert_damage(log: &Log, name: &str, content: Option<&[u8]>, what: &str) {
     let path = log.dir.path().join(name);
     let sound = std::fs::read(&path).unwrap();

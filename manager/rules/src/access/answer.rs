@@ -147,7 +147,8 @@ pub fn event(sight: Sight<'_>, event: WatchEvent) -> Option<WatchEvent> {
         }
         WatchEvent::Volume(volume) => WatchEvent::Volume(censor.volume(*volume)?.into()),
         WatchEvent::Secret(secret) => WatchEvent::Secret(censor.secret(*secret)?.into()),
-        // A watch sends only the objects of the caller's stacks, and a removed one can't be looked up.
+        // A watch sends only the objects of the caller's stacks, and a removed one can't be looked
+        // up.
         WatchEvent::Reset | WatchEvent::Removed(..) | WatchEvent::Synced(_) => event,
     })
 }

@@ -91,7 +91,8 @@ impl Gate {
     }
 
     fn with_censor<T>(&self, state: &State, work: impl FnOnce(Censor<'_>) -> T) -> T {
-        // Few texts name a hidden object. JSON has the ids of the request in the form in which texts have them.
+        // Few texts name a hidden object. JSON has the ids of the request in the form in which
+        // texts have them.
         let written = LazyCell::new(|| serde_json::to_string(&self.request).unwrap_or_default());
         let words = LazyCell::new(|| {
             written.split(|letter| !super::texts::is_in_name(letter)).collect::<BTreeSet<&str>>()

@@ -1,8 +1,8 @@
 //! What the leader does for a deployer long after its request. See docs/explanations/access.md.
 //!
-//! A deployer chooses when a job of its deployment ends, when its update fails, and when its tag moves. So each spec that the
-//! leader then makes current is checked as if the deployer asked for it at that moment. Nothing here looks further at what
-//! only admins have changed.
+//! A deployer chooses when a job of its deployment ends, when its update fails, and when its tag
+//! moves. So each spec that the leader then makes current is checked as if the deployer asked for
+//! it at that moment. Nothing here looks further at what only admins have changed.
 
 use super::spec::{self, Check};
 use crate::{Failure, images};
@@ -47,9 +47,11 @@ impl<'a> Later<'a> {
         self.unlocked(&stack.name).map_err(not_deployed)
     }
 
-    /// Checks `spec`, with which a service returns to its version `number` although no request names that spec.
+    /// Checks `spec`, with which a service returns to its version `number` although no request
+    /// names that spec.
     ///
-    /// A bad release is taken back whether its author is still there or not, and whatever it has kept may stay.
+    /// A bad release is taken back whether its author is still there or not, and whatever it has
+    /// kept may stay.
     pub(crate) fn rollback(
         &self,
         service: &Service,
@@ -61,7 +63,8 @@ impl<'a> Later<'a> {
         let mut spec = spec.clone();
         let is_canary = service.canary().is_some();
         if is_canary {
-            // The stable tasks have never stopped. Only their labels can bring something back, which is a route.
+            // The stable tasks have never stopped. Only their labels can bring something back,
+            // which is a route.
             let labels = std::mem::take(&mut spec.task.container.labels);
             spec.task.clone_from(&service.spec.task);
             spec.task.container.labels = labels;
@@ -83,8 +86,8 @@ impl<'a> Later<'a> {
         self.unlocked(stack)
     }
 
-    /// Checks that the service may get the image that its tag names now. Following is a setting of the service, so it
-    /// outlasts its author, as a schedule does.
+    /// Checks that the service may get the image that its tag names now. Following is a setting of
+    /// the service, so it outlasts its author, as a schedule does.
     pub fn new_image(&self, service: &Service) -> Result<(), Failure> {
         self.confined_stack(service).map_or(Ok(()), |stack| self.unlocked(stack))
     }
@@ -95,7 +98,8 @@ impl<'a> Later<'a> {
         service.stack().filter(|_| is_confined)
     }
 
-    /// Whether a part of the service's spec may be a deployer's. An admin who changes one setting keeps all others unread.
+    /// Whether a part of the service's spec may be a deployer's. An admin who changes one setting
+    /// keeps all others unread.
     pub fn has_deployers_settings(&self, service: &Service) -> bool {
         service.stack().is_some_and(|stack| self.changer_since(service, stack, 0).is_some())
     }
@@ -109,8 +113,8 @@ impl<'a> Later<'a> {
         Ok(Some(self.rights_in(id, &stack.name)?).filter(|access| !access.is_admin()))
     }
 
-    /// The present rights of the last deployer that has changed the service since its version `number`. `None`: only
-    /// admins have.
+    /// The present rights of the last deployer that has changed the service since its version
+    /// `number`. `None`: only admins have.
     fn changer_since(&self, service: &Service, stack: &str, number: u64) -> Option<Access> {
         let history = &service.history;
         let since = || history.earlier.iter().filter(|version| version.number > number);
@@ -127,7 +131,8 @@ impl<'a> Later<'a> {
             .filter(|access| !access.is_admin())
     }
 
-    /// Logins and tokens expire during healthy deployments, so only the grants count. An identity that is gone has none.
+    /// Logins and tokens expire during healthy deployments, so only the grants count. An identity
+    /// that is gone has none.
     fn rights(&self, id: Option<IdentityId>) -> Access {
         let identity = id.and_then(|id| self.state.identity(id));
         identity.map_or_else(Access::stranger, |identity| identity.access())
@@ -144,7 +149,8 @@ impl<'a> Later<'a> {
         Err(Failure::new(ErrorCode::PermissionDenied, message))
     }
 
-    /// The specs that the deployment has replaced or pruned. Their routes and ports may move to another of its services.
+    /// The specs that the deployment has replaced or pruned. Their routes and ports may move to
+    /// another of its services.
     fn replaced_by(&self, stack: &Stack) -> Vec<&'a ServiceSpec> {
         let state = self.state;
         let changed = stack.deployment.members.iter().filter_map(|member| {
@@ -168,7 +174,8 @@ fn first_line(Failure { error, .. }: Failure) -> Failure {
     Failure::new(error.code, error.message.lines().next().unwrap_or_default())
 }
 
-/// It names no command that forces the rollback. An admin would paste that, and so do what has just been prevented.
+/// It names no command that forces the rollback. An admin would paste that, and so do what has just
+/// been prevented.
 fn not_rolled_back(failure: Failure) -> Failure {
     let why = first_line(failure).error.message;
     Failure::precondition(format!(

@@ -2,15 +2,20 @@
 //!
 //! An admin's request never comes here. Any other passes a [`Gate`]:
 //!
-//! 1. `request` classifies it, finds the stacks of its objects, and asks for the caller's role there. `objects`, `stacks`
-//!    and `volumes` have the details, and `spec` holds each spec to a list of what is allowed.
-//! 2. The handler decides. If it does so from a newer state, the request is admitted again in that state.
+//! 1. `request` classifies it, finds the stacks of its objects, and asks for the caller's role
+//!    there. `objects`, `stacks` and `volumes` have the details, and `spec` holds each spec to a
+//!    list of what is allowed.
+//! 2. The handler decides. If it does so from a newer state, the request is admitted again in that
+//!    state.
 //! 3. `writes` checks that the entry touches only objects of the caller's stacks.
-//! 4. `answer` filters the frames, `views` each object in them, and `texts` the errors and warnings.
+//! 4. `answer` filters the frames, `views` each object in them, and `texts` the errors and
+//!    warnings.
 //!
-//! `later` checks the specs that the leader itself makes current for a deployer, at the time when it does.
+//! `later` checks the specs that the leader itself makes current for a deployer, at the time when
+//! it does.
 //!
-//! An object that the caller may not see does not exist for it: `Sight` reports it like an unknown one.
+//! An object that the caller may not see does not exist for it: `Sight` reports it like an unknown
+//! one.
 
 mod answer;
 mod gate;

@@ -60,7 +60,8 @@ impl<'a> Sight<'a> {
     }
 }
 
-/// One check for each stack of a request with many objects, so that a stack is opened once and not for each of them.
+/// One check for each stack of a request with many objects, so that a stack is opened once and not
+/// for each of them.
 struct Checks<'a> {
     sight: Sight<'a>,
     by_stack: BTreeMap<&'a str, Check<'a>>,
@@ -90,7 +91,8 @@ impl<'a> Checks<'a> {
         ids.iter().try_for_each(|id| self.open(sight.service(*id)?.stack()).map(drop))
     }
 
-    /// Checks a spec for the service of its name, whether that exists or not. Returns the stack of that service.
+    /// Checks a spec for the service of its name, whether that exists or not. Returns the stack of
+    /// that service.
     fn service(&mut self, spec: &'a ServiceSpec) -> Result<&'a str, Failure> {
         let sight = self.sight;
         let holder = sight.state.service_by_name(&spec.name).map(|stored| stored.stack());
@@ -256,8 +258,8 @@ pub(super) fn plan(sight: Sight<'_>, request: &PlanChanges) -> Result<(), Failur
     checks.finish()
 }
 
-/// A handler takes an object that has the caller's id for the result of an earlier attempt. `holder` is the stack of that
-/// object, if there is one.
+/// A handler takes an object that has the caller's id for the result of an earlier attempt.
+/// `holder` is the stack of that object, if there is one.
 fn check_id(
     holder: Option<Option<&str>>,
     stack: &str,

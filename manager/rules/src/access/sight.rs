@@ -10,7 +10,8 @@ use shoal_model::{
 };
 use shoal_store::State;
 
-/// The store as one caller sees it. The getters give the same error for a hidden object as for an unknown one.
+/// The store as one caller sees it. The getters give the same error for a hidden object as for an
+/// unknown one.
 #[derive(Clone, Copy)]
 pub struct Sight<'a> {
     pub state: &'a State,
@@ -27,7 +28,8 @@ impl<'a> Sight<'a> {
         self.access.role_in(stack) >= Some(Role::Deployer)
     }
 
-    /// Everybody's tasks have addresses in the ingress network, and clients look up the networks that a stack may share.
+    /// Everybody's tasks have addresses in the ingress network, and clients look up the networks
+    /// that a stack may share.
     pub fn sees_network(self, network: &Network) -> bool {
         self.sees(network.stack())
             || network.spec.ingress
@@ -78,7 +80,8 @@ impl<'a> Sight<'a> {
         Ok(self.access.require(role, stack).map_err(RpcError::from)?)
     }
 
-    /// Checks that the caller may change a stored object of this stack. The refusal names no stack that it does not see.
+    /// Checks that the caller may change a stored object of this stack. The refusal names no stack
+    /// that it does not see.
     pub(super) fn require_deployer(self, stack: Option<&str>) -> Result<(), Failure> {
         self.require(Role::Deployer, stack.filter(|_| self.sees(stack)))
     }

@@ -7,7 +7,8 @@ use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::Item;
 use shoal_model::{DeploymentId, RecordedStack};
 
-/// Checks that the caller may read a stack that it has named. A hidden one is like one that was never deployed.
+/// Checks that the caller may read a stack that it has named. A hidden one is like one that was
+/// never deployed.
 pub(super) fn look(sight: Sight<'_>, name: &str, role: Role) -> Result<(), Failure> {
     if sight.sees(Some(name)) { sight.require(role, Some(name)) } else { Err(no_versions(name)) }
 }
@@ -24,14 +25,15 @@ pub(super) fn open(sight: Sight<'_>, name: &str) -> Result<(), Failure> {
     sight.open(Some(name)).map(drop)
 }
 
-/// As [`open`], for a request that writes, commits or discards the parts with this id. Their content is checked by
-/// [`version`].
+/// As [`open`], for a request that writes, commits or discards the parts with this id. Their
+/// content is checked by [`version`].
 pub(super) fn deploy(sight: Sight<'_>, name: &str, id: DeploymentId) -> Result<(), Failure> {
     open(sight, name)?;
     if sight.state.parts_of(id).any(|part| part.stack != name) { Err(id_taken(id)) } else { Ok(()) }
 }
 
-/// Checks all items of a version with the rights of who commits it, whoever has staged or first deployed them.
+/// Checks all items of a version with the rights of who commits it, whoever has staged or first
+/// deployed them.
 pub(super) fn version<'a>(
     sight: Sight<'a>,
     name: &'a str,
@@ -58,7 +60,8 @@ pub(super) fn steer(sight: Sight<'_>, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The warnings compare each service and volume with the stored one of its name. The deployment checks the rest.
+/// The warnings compare each service and volume with the stored one of its name. The deployment
+/// checks the rest.
 pub(super) fn review(sight: Sight<'_>, items: &[Item]) -> Result<(), Failure> {
     sight.require_anywhere(Role::Deployer)?;
     let state = sight.state;

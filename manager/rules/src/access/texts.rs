@@ -28,7 +28,8 @@ pub fn worded_for(state: &State, access: &Access, condition: &Condition) -> Cond
 #[derive(Clone, Copy)]
 pub(super) struct Censor<'a> {
     pub(super) sight: Sight<'a>,
-    /// Whether the caller has written this word itself. Hiding it would tell that such an object exists.
+    /// Whether the caller has written this word itself. Hiding it would tell that such an object
+    /// exists.
     pub(super) is_own_word: &'a dyn Fn(&str) -> bool,
 }
 

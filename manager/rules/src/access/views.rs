@@ -1,4 +1,5 @@
-//! One object as a caller may see it: not at all, without passwords for a viewer, or whole for a deployer.
+//! One object as a caller may see it: not at all, without passwords for a viewer, or whole for a
+//! deployer.
 
 use super::texts::Censor;
 use shoal_model::access::Role;
@@ -164,7 +165,8 @@ pub fn certificate(whole: Certificate) -> Certificate {
     shown
 }
 
-/// Labels stay, because constraints name them. What a disk has beyond the records names the volumes of others.
+/// Labels stay, because constraints name them. What a disk has beyond the records names the volumes
+/// of others.
 pub(super) fn node(mut view: NodeView) -> NodeView {
     view.node.data.strays.clear();
     view

@@ -1,6 +1,7 @@
 //! What a deployer may do with volumes and their backups.
 //!
-//! It can't vouch for a machine or name a path of one: declaring a holder off and adopting data are for admins.
+//! It can't vouch for a machine or name a path of one: declaring a holder off and adopting data are
+//! for admins.
 
 use super::sight::{Sight, needs_admin};
 use crate::Failure;
@@ -21,7 +22,8 @@ pub(super) fn open(sight: Sight<'_>, id: VolumeId) -> Result<(&Volume, &str), Fa
     Ok((volume, stack))
 }
 
-/// The node may keep a volume that the cluster forgets. A later mount would then get its driver and options unchecked.
+/// The node may keep a volume that the cluster forgets. A later mount would then get its driver and
+/// options unchecked.
 pub(super) fn remove(sight: Sight<'_>, id: VolumeId) -> Result<(), Failure> {
     let (volume, _) = open(sight, id)?;
     if sharing::is_local_driver(&volume.driver) && volume.options.is_empty() {
@@ -69,7 +71,8 @@ pub(super) fn replace(sight: Sight<'_>, request: &ReplaceVolumeData) -> Result<(
     }
 }
 
-/// The leader adds the volumes of the group, and chooses the backups. [`check_restore`] sees those when they are written.
+/// The leader adds the volumes of the group, and chooses the backups. [`check_restore`] sees those
+/// when they are written.
 pub(super) fn restore(sight: Sight<'_>, request: &RestoreVolumes) -> Result<(), Failure> {
     let (source, target) = match &request.goal {
         Goal::Group(named) | Goal::Only(named) | Goal::Choice(named) => (named, named),
@@ -107,7 +110,8 @@ pub(super) fn record_of(sight: Sight<'_>, named: &NamedVolume) -> Result<Volume,
     }
 }
 
-/// Checks that a backup which a volume of `stack` is to get is one of that stack. Several stacks may share a repository.
+/// Checks that a backup which a volume of `stack` is to get is one of that stack. Several stacks
+/// may share a repository.
 pub(super) fn check_restore(
     sight: Sight<'_>,
     stack: &str,
@@ -119,7 +123,8 @@ pub(super) fn check_restore(
     Err(needs_admin("the backup is of a volume outside of the stack"))
 }
 
-/// Whether a backup of the volume with this name and id has data of `stack`. The volume may be gone.
+/// Whether a backup of the volume with this name and id has data of `stack`. The volume may be
+/// gone.
 pub(super) fn is_backup_of(
     sight: Sight<'_>,
     stack: &str,
@@ -136,7 +141,8 @@ pub(super) fn is_backup_of(
     known.all(|volume| volume.stack() == Some(stack))
 }
 
-/// A manager's daemon needs the credentials to list the backups for the caller, and never shows them.
+/// A manager's daemon needs the credentials to list the backups for the caller, and never shows
+/// them.
 pub(super) fn use_repository(sight: Sight<'_>, repository: &Repository) -> Result<(), Failure> {
     sight.require_anywhere(Role::Deployer)?;
     let state = sight.state;

@@ -1,4 +1,5 @@
-//! The last check of a request: whatever its handler has decided, it writes only the objects of the caller's stacks.
+//! The last check of a request: whatever its handler has decided, it writes only the objects of the
+//! caller's stacks.
 
 use super::sight::{Sight, needs_admin};
 use super::volumes;
@@ -38,13 +39,15 @@ fn creation(sight: Sight<'_>, object: &Object) -> Result<(), Failure> {
 
 fn change(sight: Sight<'_>, key: ObjectKey) -> Result<(), Failure> {
     match sight.state.get(key) {
-        // A virtual address may take an unused block back from a node. The store refuses or ignores an unknown object.
+        // A virtual address may take an unused block back from a node. The store refuses or ignores
+        // an unknown object.
         Some(Entity::Lease(_)) | None => Ok(()),
         Some(stored) => sight.require_deployer(stored.stack()),
     }
 }
 
-/// A request about one volume also changes the others of its group, and a restore may make new ones.
+/// A request about one volume also changes the others of its group, and a restore may make new
+/// ones.
 fn volume_change(sight: Sight<'_>, volume: &Volume) -> Result<(), Failure> {
     let stored = sight.state.volume(volume.id);
     let stack =

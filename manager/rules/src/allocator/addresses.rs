@@ -1,8 +1,8 @@
 //! Addresses, network by network: those in the store, plus those allocated on top of it.
 //!
-//! A node uses addresses of blocks that it has leased, so that a new task changes nothing on other nodes. When no block
-//! is left, an address that another node has leased and does not use changes its node. Blocks are taken from the bottom
-//! of the range, virtual addresses from the top.
+//! A node uses addresses of blocks that it has leased, so that a new task changes nothing on other
+//! nodes. When no block is left, an address that another node has leased and does not use changes
+//! its node. Blocks are taken from the bottom of the range, virtual addresses from the top.
 
 use super::blocks::{self, SINGLE};
 use super::error::AllocationError;
@@ -16,7 +16,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::Ipv4Addr;
 
-/// A draft of address assignments. [`Addresses::into_actions`] returns the actions that make the leases match it.
+/// A draft of address assignments. [`Addresses::into_actions`] returns the actions that make the
+/// leases match it.
 pub struct Addresses<'a> {
     state: &'a State,
     networks: BTreeMap<NetworkId, Book<'a>>,
@@ -28,10 +29,11 @@ impl<'a> Addresses<'a> {
         Self { state, networks: BTreeMap::new() }
     }
 
-    /// An address in each of `networks` for a task or container on `node`. All or none: on failure, the addresses
-    /// already allocated are released.
+    /// An address in each of `networks` for a task or container on `node`. All or none: on failure,
+    /// the addresses already allocated are released.
     ///
-    /// `seed` chooses among the free addresses, so that one that has just become free is seldom the next.
+    /// `seed` chooses among the free addresses, so that one that has just become free is seldom the
+    /// next.
     ///
     /// # Errors
     /// See [`AllocationError`].
@@ -72,7 +74,8 @@ impl<'a> Addresses<'a> {
         Ok(endpoint(book.network, address, attachment))
     }
 
-    /// The highest address that is neither in use nor leased; else the highest that is leased and not used.
+    /// The highest address that is neither in use nor leased; else the highest that is leased and
+    /// not used.
     ///
     /// # Errors
     /// See [`AllocationError`].
@@ -152,7 +155,8 @@ fn action(network_id: NetworkId, node_id: NodeId, draft: Draft) -> StoreAction {
     if stored { StoreAction::Update(lease) } else { StoreAction::Create(lease) }
 }
 
-/// How a lease differs from the stored one. A lease changes once per entry, so that no draft shrinks and grows.
+/// How a lease differs from the stored one. A lease changes once per entry, so that no draft
+/// shrinks and grows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Change {
     #[default]
@@ -178,8 +182,8 @@ struct Book<'a> {
     leases: BTreeMap<NodeId, Draft>,
     /// Leased but unused addresses, for the nodes examined so far.
     free: BTreeMap<NodeId, Vec<Ipv4Addr>>,
-    /// Nodes with the number of their free addresses, most first, once an address had to change its node. An entry may
-    /// be outdated; every node that may give has one.
+    /// Nodes with the number of their free addresses, most first, once an address had to change its
+    /// node. An entry may be outdated; every node that may give has one.
     rich: Option<BinaryHeap<(usize, Reverse<NodeId>)>>,
     /// A node that has grown with this draft has addresses to spare.
     moves: bool,
@@ -346,7 +350,8 @@ impl Book<'_> {
             if is_useful(network, block) {
                 return Some(block);
             }
-            // A block of reserved addresses only is good for nothing, and there are four of them at most.
+            // A block of reserved addresses only is good for nothing, and there are four of them at
+            // most.
             let mut others = occupied.stretches.clone();
             loop {
                 let block = blocks::lowest_free(range, length, others.iter().copied())?;
@@ -410,7 +415,8 @@ impl Book<'_> {
         Ok(())
     }
 
-    /// The highest unused address of the node that has most of them. Nodes that have left keep theirs for a while.
+    /// The highest unused address of the node that has most of them. Nodes that have left keep
+    /// theirs for a while.
     fn spare(&mut self) -> Result<(NodeId, Ipv4Addr), AllocationError> {
         let mut rich = match self.rich.take() {
             Some(rich) => rich,
@@ -429,7 +435,8 @@ impl Book<'_> {
         }
     }
 
-    /// Takes the first node from `rich` whose entry is still true. One that has grown gives nothing with this draft.
+    /// Takes the first node from `rich` whose entry is still true. One that has grown gives nothing
+    /// with this draft.
     fn richest(
         &mut self,
         rich: &mut BinaryHeap<(usize, Reverse<NodeId>)>,
@@ -493,7 +500,8 @@ impl Book<'_> {
         None
     }
 
-    /// The highest address that is leased and not used. Nodes that have left keep theirs for a while.
+    /// The highest address that is leased and not used. Nodes that have left keep theirs for a
+    /// while.
     fn highest_unused(&mut self) -> Option<(Ipv4Addr, NodeId)> {
         self.load_all();
         let range = self.network.subnets.range;

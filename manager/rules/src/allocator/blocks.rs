@@ -34,8 +34,9 @@ pub(super) fn without(block: Ipv4Net, hole: Ipv4Net) -> Vec<Ipv4Net> {
     halves.collect()
 }
 
-/// Prefix length of the next block of a node that has `own` addresses leased, of `leased` in a range of `range`
-/// addresses: as much again as it has; less when half of the range is leased, single addresses beyond three quarters.
+/// Prefix length of the next block of a node that has `own` addresses leased, of `leased` in a
+/// range of `range` addresses: as much again as it has; less when half of the range is leased,
+/// single addresses beyond three quarters.
 pub(super) fn next_block(own: u64, leased: u64, range: u64) -> u8 {
     if leased.saturating_mul(4) >= range.saturating_mul(3) {
         return SINGLE;
@@ -50,7 +51,8 @@ pub(super) fn next_block(own: u64, leased: u64, range: u64) -> u8 {
     SINGLE - u8::try_from(wanted.ilog2()).unwrap_or(SINGLE)
 }
 
-/// The lowest free block of that length in `range`; `occupied` are disjoint stretches (first, last) in order.
+/// The lowest free block of that length in `range`; `occupied` are disjoint stretches (first, last)
+/// in order.
 pub(super) fn lowest_free(
     range: Ipv4Net,
     prefix_len: u8,

@@ -82,7 +82,8 @@ pub enum AllocationError {
     /// The requested address is not assignable.
     #[error("address {address} can't be allocated in network `{network}`: {problem}")]
     BadAddress { network: String, address: Ipv4Addr, problem: String },
-    /// Addresses have to change nodes first: the same request succeeds once the decisions so far are in the store.
+    /// Addresses have to change nodes first: the same request succeeds once the decisions so far
+    /// are in the store.
     #[error("addresses of network `{network}` are moving between nodes: try again")]
     Moving { network: String },
     /// Another service publishes the port.

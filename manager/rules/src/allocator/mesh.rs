@@ -23,7 +23,8 @@ const NODE_NUMBER_MAX: u32 = 65_534;
 /// The unique local /48 of a cluster: `fd`, then 40 bits of a hash of its id.
 pub(crate) fn cluster_prefix(id: ClusterId) -> Ipv6Net {
     let bits = id.bits();
-    // The finalizer of splitmix64 over both halves: any bit of the id changes every bit of the prefix.
+    // The finalizer of splitmix64 over both halves: any bit of the id changes every bit of the
+    // prefix.
     let [high, low] = [(bits >> 64) as u64, bits as u64];
     let hash = mix(mix(high).wrapping_add(low)) >> 24;
     let first = (0xfd_u128 << 120) | (u128::from(hash) << 80);

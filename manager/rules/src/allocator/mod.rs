@@ -1,10 +1,13 @@
-//! Allocates the resources of a cluster's networks: subnets, addresses, virtual addresses, published ports.
+//! Allocates the resources of a cluster's networks: subnets, addresses, virtual addresses,
+//! published ports.
 //!
-//! Everything here is a function of a view of the store and of the request: no clock, no randomness, no I/O. An
-//! allocation takes effect when its entry is applied; the store rejects it if a conflicting one came first.
+//! Everything here is a function of a view of the store and of the request: no clock, no
+//! randomness, no I/O. An allocation takes effect when its entry is applied; the store rejects it
+//! if a conflicting one came first.
 //!
 //! * [`subnets`] and [`mesh`] divide the cluster's pools.
-//! * [`addresses`] gives addresses to tasks, containers and services, and blocks of addresses to nodes.
+//! * [`addresses`] gives addresses to tasks, containers and services, and blocks of addresses to
+//!   nodes.
 //! * [`service`] allocates a service's virtual addresses and port numbers.
 
 pub mod addresses;

@@ -15,8 +15,8 @@ pub(crate) const DYNAMIC_PORT_FIRST: u16 = 30_000;
 /// The last of these ports.
 pub(crate) const DYNAMIC_PORT_LAST: u16 = 32_767;
 
-/// Fills in the virtual addresses and ports that the spec of `service` requests, keeping existing ones that are still
-/// wanted. Returns the changes that must precede the change to the service.
+/// Fills in the virtual addresses and ports that the spec of `service` requests, keeping existing
+/// ones that are still wanted. Returns the changes that must precede the change to the service.
 ///
 /// # Errors
 /// A network is not there, a port belongs to another service, or nothing is left.

@@ -1,4 +1,5 @@
-//! Subnets of networks: chosen from the cluster's pools, or specified by the user and checked to be free.
+//! Subnets of networks: chosen from the cluster's pools, or specified by the user and checked to be
+//! free.
 
 use super::error::AllocationError;
 use super::mesh;
@@ -14,7 +15,8 @@ use std::ops::RangeInclusive;
 /// Prefix lengths of IPv4 subnets.
 pub(crate) const IPV4_PREFIX_LEN: RangeInclusive<u8> = 8..=29;
 
-/// The network of published ports has every task that publishes a port and is in no network: it gets more than others.
+/// The network of published ports has every task that publishes a port and is in no network: it
+/// gets more than others.
 const INGRESS_PREFIX_LEN: u8 = 20;
 
 /// Ranges that no container can have addresses of, with their names.
@@ -30,7 +32,8 @@ const UNUSABLE: [(Ipv4Net, &str); 5] = [
 struct UsedRange {
     net: IpNet,
     holder: String,
-    /// Only a worker says so, and it claims too much to be believed. It is avoided as long as there is other room.
+    /// Only a worker says so, and it claims too much to be believed. It is avoided as long as there
+    /// is other room.
     is_doubtful: bool,
 }
 
@@ -81,7 +84,8 @@ pub fn choose(
     Ok(subnets)
 }
 
-/// The nodes choose the subnets of such a network. In the store it has one address that nobody can use.
+/// The nodes choose the subnets of such a network. In the store it has one address that nobody can
+/// use.
 fn placeholder(state: &State, taken: &[UsedRange]) -> Result<Subnets, AllocationError> {
     let [.., (reserved, _)] = UNUSABLE;
     let ipv4 = first_free(reserved, 32, taken).ok_or_else(|| AllocationError::NoSubnet {
@@ -155,8 +159,8 @@ fn taken_by_cluster(state: &State, cluster: &Cluster) -> Vec<UsedRange> {
     all
 }
 
-/// The networks of a node's machine. A worker is believed for half of the pools at most, its narrowest networks first,
-/// so that it can't use them up.
+/// The networks of a node's machine. A worker is believed for half of the pools at most, its
+/// narrowest networks first, so that it can't use them up.
 fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<UsedRange> {
     let local = node.description.iter().flat_map(|it| &it.local_networks);
     // A default route is not one of the node's own networks.
@@ -180,7 +184,8 @@ fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<UsedRange> {
             || overlap(net, mesh::cluster_prefix(cluster.id).into());
         all.push(UsedRange { net, holder: holder.clone(), is_doubtful: is_worker && is_too_much });
     }
-    // Even then the subnet around the address that the leader sees stays free, or the node would be cut off.
+    // Even then the subnet around the address that the leader sees stays free, or the node would be
+    // cut off.
     let seen =
         node.status.addr.parse::<IpAddr>().ok().filter(|_| all.iter().any(|it| it.is_doubtful));
     all.extend(seen.map(|ip| UsedRange { net: ip.into(), holder, is_doubtful: false }));
@@ -251,7 +256,8 @@ fn is_host(subnet: Ipv4Net, address: Ipv4Addr) -> bool {
     subnet.contains(&address) && address != subnet.network() && address != subnet.broadcast()
 }
 
-/// The gateway that the user asks for in the IPv6 subnet, which every IPv4 address must have its place in.
+/// The gateway that the user asks for in the IPv6 subnet, which every IPv4 address must have its
+/// place in.
 fn user_ipv6(
     ipv4: Ipv4Net,
     subnet: Ipv6Net,

@@ -1,7 +1,8 @@
 //! A deployment that is first tried on a share of the requests. See docs/reference/stacks.md.
 //!
-//! Each service that can have a canary gets an ordinary one. All others keep their old spec until the promotion, except
-//! for the jobs and new services that a canary depends on. The canaries are promoted together, or aborted together.
+//! Each service that can have a canary gets an ordinary one. All others keep their old spec until
+//! the promotion, except for the jobs and new services that a canary depends on. The canaries are
+//! promoted together, or aborted together.
 
 use super::order::{Order, is_deferred, live};
 use super::reversal;
@@ -16,7 +17,8 @@ use shoal_model::{Service, Timestamp};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// Checks the canary that a request asks for, and that the stack has none that the request would carry to all tasks.
+/// Checks the canary that a request asks for, and that the stack has none that the request would
+/// carry to all tasks.
 pub(crate) fn check_options(before: Option<&Stack>, request: &DeployStack) -> Result<(), Failure> {
     let name = &request.name;
     match request.options.canary {
@@ -39,8 +41,9 @@ pub(crate) fn check_options(before: Option<&Stack>, request: &DeployStack) -> Re
     }
 }
 
-/// Gives each member of a deployment with a canary its role. `state` has the version's networks and secrets. Returns a
-/// warning for each changed service with a route that can't have a canary, and for each job that runs before it.
+/// Gives each member of a deployment with a canary its role. `state` has the version's networks and
+/// secrets. Returns a warning for each changed service with a route that can't have a canary, and
+/// for each job that runs before it.
 ///
 /// # Errors
 /// No service can have a canary.
@@ -53,7 +56,8 @@ pub fn assign_roles(
     let mut refusals = Vec::new();
     let mut warnings = Vec::new();
     let mut needed = BTreeSet::new();
-    // A service comes after those that it depends on, so their dependants are known when their turn comes.
+    // A service comes after those that it depends on, so their dependants are known when their turn
+    // comes.
     for (member, wanted) in deployment.members.iter_mut().zip(steps.services()).rev() {
         let name = &wanted.spec.name;
         let stored = state.service_by_name(name);
@@ -160,7 +164,8 @@ pub fn promotion(state: &State, member: &Member, now: Timestamp) -> Vec<StoreAct
     )
 }
 
-/// Records that the canaries are promoted. A user's corrections of them are now part of the deployment.
+/// Records that the canaries are promoted. A user's corrections of them are now part of the
+/// deployment.
 pub fn note_promotion(state: &State, deployment: &mut Deployment, now: Timestamp) {
     deployment.canary_stage = CanaryStage::Promoted(now);
     for member in &mut deployment.members {

@@ -1,12 +1,13 @@
 //! The decisions of a stack's deployment, as pure functions of a view.
 //!
-//! `requests::stack_commit` validates a whole version on a copy of the store, and commits it in one entry.
-//! `loops::deployer` then carries it out. Both take each step from `steps`, so what the validation accepts is what
-//! happens. `order` says which service is next.
+//! `requests::stack_commit` validates a whole version on a copy of the store, and commits it in one
+//! entry. `loops::deployer` then carries it out. Both take each step from `steps`, so what the
+//! validation accepts is what happens. `order` says which service is next.
 //!
-//! `reversal` says when a deployment goes back, and which services go with it. `canary` has the rules for a deployment
-//! that is first tried on a share of the requests. `restoration` prepares an earlier version for a user's rollback, and
-//! `standing` tells the user what each service runs afterwards.
+//! `reversal` says when a deployment goes back, and which services go with it. `canary` has the
+//! rules for a deployment that is first tried on a share of the requests. `restoration` prepares an
+//! earlier version for a user's rollback, and `standing` tells the user what each service runs
+//! afterwards.
 
 pub mod binds;
 pub mod canary;

@@ -1,4 +1,5 @@
-//! The order of a deployment: which service may be released, and which must restart because of another.
+//! The order of a deployment: which service may be released, and which must restart because of
+//! another.
 
 use super::standing;
 use super::steps::is_one_off;
@@ -14,15 +15,16 @@ use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a deployment waits for a job that keeps failing, or for a canary that does not become ready, unless the
-/// service has a deadline of its own. Neither has an update that could miss one.
+/// How long a deployment waits for a job that keeps failing, or for a canary that does not become
+/// ready, unless the service has a deadline of its own. Neither has an update that could miss one.
 const DEADLINE: Duration = Duration::from_secs(600);
 
 /// What is known about the members of a deployment at one moment.
 pub struct Order<'a> {
     /// The declared services, in the order of the deployment's members.
     pub services: Vec<&'a StackService>,
-    /// For each member that is released and exists, its progress and whether its tasks have started.
+    /// For each member that is released and exists, its progress and whether its tasks have
+    /// started.
     observed: Vec<Option<(ServiceProgress, bool)>>,
     positions: BTreeMap<&'a str, usize>,
 }
@@ -137,7 +139,8 @@ pub fn is_deferred(stack: &Stack, member: &Member) -> bool {
     member.role == Role::Deferred && stack.undecided_canary().is_some()
 }
 
-/// Why the deployment gives up on a job or a canary that has not converged. A job that is only slow is waited for.
+/// Why the deployment gives up on a job or a canary that has not converged. A job that is only slow
+/// is waited for.
 fn overdue(state: &State, stack: &Stack, service: &Service, now: Moment) -> Option<String> {
     let deadline = service.spec.update_deadline_ms.map_or(DEADLINE, Duration::from_millis);
     let is_late = |began: Timestamp| !deadline.is_zero() && now.age(began) >= deadline;
@@ -195,10 +198,12 @@ pub fn note_restarts(
         .extend(followers.map(|service| (service.id, service.spec.task.force_update)));
 }
 
-/// Warns of each service with data that is restarted while services which may roll back don't wait for it. A program that
-/// needs its database to start would crash meanwhile, and take a good deployment back.
+/// Warns of each service with data that is restarted while services which may roll back don't wait
+/// for it. A program that needs its database to start would crash meanwhile, and take a good
+/// deployment back.
 ///
-/// The deployment turns the state `before` into `after`. Each of the `services` comes after those that it depends on.
+/// The deployment turns the state `before` into `after`. Each of the `services` comes after those
+/// that it depends on.
 pub(crate) fn race_warnings(
     services: &[&StackService],
     before: &State,

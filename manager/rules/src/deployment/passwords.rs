@@ -4,9 +4,10 @@ use shoal_model::secret::SecretKind;
 use shoal_model::stack::StackService;
 use shoal_store::State;
 
-/// Warns of each service with data that gets a new version of a secret. The official images of PostgreSQL, MySQL and
-/// MongoDB read their password only while their volume is empty, so the deployment would succeed and lock their clients
-/// out. A config is no password, and a new service has no data yet.
+/// Warns of each service with data that gets a new version of a secret. The official images of
+/// PostgreSQL, MySQL and MongoDB read their password only while their volume is empty, so the
+/// deployment would succeed and lock their clients out. A config is no password, and a new service
+/// has no data yet.
 ///
 /// The deployment turns the state `before` into `after`.
 pub fn warnings(services: &[&StackService], before: &State, after: &State) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! Prepares the items of an earlier version for a rollback that a user asks for.
 //!
-//! Configs belong to their version, and get their old data back. Secrets keep today's unless the user asks otherwise,
-//! because an old password has been replaced for a reason.
+//! Configs belong to their version, and get their old data back. Secrets keep today's unless the
+//! user asks otherwise, because an old password has been replaced for a reason.
 
 use crate::{Failure, rollback};
 use shoal_model::ServiceSpec;
@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 const WAY_OUT: &str = "`--restore-secrets` brings back that of the earlier version";
 
-/// Gives the items the secrets and configs that they are deployed with. Returns a warning for each secret that stays
-/// different from that version's.
+/// Gives the items the secrets and configs that they are deployed with. Returns a warning for each
+/// secret that stays different from that version's.
 pub fn prepare(state: &State, items: &mut Vec<Item>, restores_secrets: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut replaced = BTreeSet::new();
@@ -41,7 +41,8 @@ pub fn prepare(state: &State, items: &mut Vec<Item>, restores_secrets: bool) -> 
     warnings
 }
 
-/// Refuses a rollback to version `number` whose prepared `items` are what runs already. It would succeed, and mend nothing.
+/// Refuses a rollback to version `number` whose prepared `items` are what runs already. It would
+/// succeed, and mend nothing.
 pub fn check_effect(
     state: &State,
     stack: &Stack,
@@ -82,7 +83,8 @@ fn keep_data(state: &State, secret: &mut StackSecret) -> Option<String> {
     (then != secret.data).then(|| format!("secret `{name}` keeps its present data: {WAY_OUT}"))
 }
 
-/// Keeps each secret that the service has today in the place of one of another name, and adds that name to `replaced`.
+/// Keeps each secret that the service has today in the place of one of another name, and adds that
+/// name to `replaced`.
 fn keep_replacements(
     state: &State,
     spec: &mut ServiceSpec,

@@ -1,7 +1,7 @@
 //! When a deployment goes back, and which of its services go with it. See docs/reference/stacks.md.
 //!
-//! Each member notes what the deployment has done to it, so the way back needs nothing but the store. A reversal never
-//! removes a service, runs a job or touches a service with data.
+//! Each member notes what the deployment has done to it, so the way back needs nothing but the
+//! store. A reversal never removes a service, runs a job or touches a service with data.
 
 use super::order::{Order, is_deferred, live};
 use super::steps::{Decision, is_one_off};
@@ -42,11 +42,12 @@ pub fn note_change(member: &mut Member, before: &State, after: &State) {
     member.change = Some(MemberChange { version, returns_to });
 }
 
-/// A deployment that takes over from an unfinished one also answers for what that one has changed. Otherwise a service
-/// that was still updating would go back two versions, and the others only one.
+/// A deployment that takes over from an unfinished one also answers for what that one has changed.
+/// Otherwise a service that was still updating would go back two versions, and the others only one.
 pub(crate) fn inherit(state: &State, before: &Stack, deployment: &mut Deployment) {
     let unfinished = &before.deployment;
-    // A deployment that only waits for a new service has been complete for all others, perhaps for weeks.
+    // A deployment that only waits for a new service has been complete for all others, perhaps for
+    // weeks.
     let is_midway =
         |member: &Member| member.earlier_specs.is_some() && member.stage != Stage::Converged;
     if !before.current.state.is_running()
@@ -80,8 +81,8 @@ pub fn note_completed_job(state: &State, deployment: &mut Deployment, order: &Or
     deployment.completed_job = job.map(|(_, member)| member.name.clone());
 }
 
-/// The member that has rolled itself back from the deployment's version, unless the others have followed already.
-/// That can happen after the deployment has ended.
+/// The member that has rolled itself back from the deployment's version, unless the others have
+/// followed already. That can happen after the deployment has ended.
 pub fn leading_member<'a>(state: &State, stack: &'a Stack) -> Option<&'a Member> {
     let leads = |member: &&Member| {
         let found = service_of(state, member).zip(member.change);
@@ -92,8 +93,8 @@ pub fn leading_member<'a>(state: &State, stack: &'a Stack) -> Option<&'a Member>
     stack.deployment.reversal.is_none().then(|| stack.deployment.members.iter().find(leads))?
 }
 
-/// The name of the member whose failure takes the deployment back now. An update that only pauses takes nothing back,
-/// because its spec asks to wait for the user.
+/// The name of the member whose failure takes the deployment back now. An update that only pauses
+/// takes nothing back, because its spec asks to wait for the user.
 pub fn cause(state: &State, stack: &Stack, order: &Order<'_>) -> Option<String> {
     let members = &stack.deployment.members;
     if stack.deployment.reversal.is_some() {
@@ -147,7 +148,8 @@ pub fn begin(stack: &mut Stack, cause: Option<String>, now: Timestamp) {
     stack.current.state = DeploymentState::Releasing;
 }
 
-/// Releases nothing more, for the reason `why`. A canary is aborted if its promotion would now deploy only a part.
+/// Releases nothing more, for the reason `why`. A canary is aborted if its promotion would now
+/// deploy only a part.
 pub fn stop(stack: &mut Stack, why: &str, now: Timestamp) {
     let mut is_partial = false;
     for member in
@@ -178,7 +180,8 @@ pub fn skip_waiting(stack: &mut Stack, order: &Order<'_>) {
     }
 }
 
-/// The fate of a member that has none yet. `None`: the deployment has not changed it, or its update must end first.
+/// The fate of a member that has none yet. `None`: the deployment has not changed it, or its update
+/// must end first.
 pub fn decide(
     state: &State,
     deployment: &Deployment,
@@ -219,7 +222,8 @@ pub fn way_back(
     };
     let last_good = service.history.last_completed().map(|version| version.number);
     let number = if has_own_canary(member, service) { last_good } else { change.returns_to };
-    // Its own rollback may have led only to the version of a deployment that this one has taken over from.
+    // Its own rollback may have led only to the version of a deployment that this one has taken
+    // over from.
     let goes_further = || {
         has_rolled_itself_back(service)
             && number != last_good
@@ -260,19 +264,22 @@ fn failure(member: &Member) -> &str {
     }
 }
 
-/// Whether a deployment that goes back waits for the member. A job or a new service may never converge.
+/// Whether a deployment that goes back waits for the member. A job or a new service may never
+/// converge.
 pub fn is_awaited(member: &Member) -> bool {
     let is_left_alone =
         matches!(member.fate, Some(Fate::Stays(StayReason::IsJob | StayReason::IsNew)));
     member.stage == Stage::Released && member.change.is_some() && !is_left_alone
 }
 
-/// Whether the service has its spec from an automatic rollback. One that a user asks for has an author.
+/// Whether the service has its spec from an automatic rollback. One that a user asks for has an
+/// author.
 pub fn has_rolled_itself_back(service: &Service) -> bool {
     is_rollback(service) && service.history.author.is_none()
 }
 
-/// Whether a rollback has taken the service from the version of `change`, or a later one, to one before it.
+/// Whether a rollback has taken the service from the version of `change`, or a later one, to one
+/// before it.
 fn has_left(service: &Service, change: MemberChange) -> bool {
     let returned_to = service.history.last_completed().map(|version| version.number);
     is_rollback(service)
@@ -280,7 +287,8 @@ fn has_left(service: &Service, change: MemberChange) -> bool {
         && returned_to.is_some_and(|number| number < change.version)
 }
 
-/// Whether the new version has shown that it does not work. A node that is lost says nothing about it.
+/// Whether the new version has shown that it does not work. A node that is lost says nothing about
+/// it.
 fn is_failing(state: &State, service: &Service, now: Timestamp) -> bool {
     if service.spec.schedule.is_some() {
         let mut ended = service

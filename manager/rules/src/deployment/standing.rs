@@ -40,8 +40,9 @@ pub(super) fn of(
     Some(VersionStanding { runs, note })
 }
 
-/// Whether an update or a rollback has failed after it had stopped all old tasks. A new task that crashes seems to serve
-/// for a moment after each start, so it counts only once it has outlived the monitor window.
+/// Whether an update or a rollback has failed after it had stopped all old tasks. A new task that
+/// crashes seems to serve for a moment after each start, so it counts only once it has outlived the
+/// monitor window.
 fn is_down(state: &State, member: &Member, service: &Service, now: Timestamp) -> bool {
     let status = service.update_status.as_ref();
     let has_paused = status

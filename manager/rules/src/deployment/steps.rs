@@ -1,5 +1,5 @@
-//! The writes that give one network, secret or service what a version declares. An object that already has it needs no
-//! write, so a step can be repeated.
+//! The writes that give one network, secret or service what a version declares. An object that
+//! already has it needs no write, so a step can be repeated.
 
 use crate::volumes::{protection, review, writers};
 use crate::{
@@ -26,7 +26,8 @@ pub type Decision = Result<Vec<StoreAction>, Failure>;
 pub struct Steps<'a> {
     pub name: &'a str,
     pub items: Vec<&'a Item>,
-    /// An old version has the ids of networks that may have been removed, and an id is never used twice.
+    /// An old version has the ids of networks that may have been removed, and an id is never used
+    /// twice.
     pub is_rollback: bool,
     /// The id of the stack, if it is a preview.
     pub preview: Option<StackId>,
@@ -41,9 +42,11 @@ pub(crate) fn is_of(stack: &str, labels: &Labels) -> bool {
     labels.get(STACK_LABEL).is_some_and(|name| name == stack)
 }
 
-/// Whether a deployment of `stack` may change or prune the object with these labels and this recorded stack.
+/// Whether a deployment of `stack` may change or prune the object with these labels and this
+/// recorded stack.
 ///
-/// Only an admin can make the two differ. For an admin's deployment the label counts, as it does for Docker's client.
+/// Only an admin can make the two differ. For an admin's deployment the label counts, as it does
+/// for Docker's client.
 pub fn may_take(stack: &str, is_confined: bool, labels: &Labels, recorded: Option<&str>) -> bool {
     is_of(stack, labels) && (!is_confined || recorded == Some(stack))
 }
@@ -69,7 +72,8 @@ impl<'a> Steps<'a> {
             let id = self.is_rollback.then(|| NetworkId::from_bits(self.ids.bits()));
             return network::creation(state, id.unwrap_or(wanted.id), &wanted.spec);
         };
-        // Projects of Compose share a network by giving it the same `name`. A generated name is never shared on purpose.
+        // Projects of Compose share a network by giving it the same `name`. A generated name is
+        // never shared on purpose.
         if !wanted.is_external && name.starts_with(&format!("{}_", self.name)) {
             self.check_owner(name, &found.spec.labels, found.stack())?;
         }
@@ -81,7 +85,8 @@ impl<'a> Steps<'a> {
         Ok(Vec::new())
     }
 
-    /// New data does not roll the stack's own services: each gets it with its other changes, when it is released.
+    /// New data does not roll the stack's own services: each gets it with its other changes, when
+    /// it is released.
     pub fn secret(&self, state: &State, wanted: &StackSecret) -> Decision {
         let StackSecret { spec, data } = wanted;
         let kind = spec.kind;
@@ -125,7 +130,8 @@ impl<'a> Steps<'a> {
         secret::replacement(state, stored, spec, data, &is_spared, self.now)
     }
 
-    /// Whether the secret keeps its data in this deployment. An old password would not open the repository any more.
+    /// Whether the secret keeps its data in this deployment. An old password would not open the
+    /// repository any more.
     pub(crate) fn keeps_for_backups(&self, state: &State, stored: &Secret) -> bool {
         self.is_rollback && state.backup_secret_user(stored).is_some()
     }
@@ -156,8 +162,8 @@ impl<'a> Steps<'a> {
         warnings
     }
 
-    /// Whether the service is left as it is. A rollback never runs a one-off job, because an old image rarely knows the
-    /// schema that a newer migration has made.
+    /// Whether the service is left as it is. A rollback never runs a one-off job, because an old
+    /// image rarely knows the schema that a newer migration has made.
     pub fn spares(&self, wanted: &StackService) -> bool {
         self.is_rollback && is_one_off(&wanted.spec)
     }
@@ -171,7 +177,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Tries the new spec of a service on `percent` of its requests. `restart` is as in [`Self::service`].
+    /// Tries the new spec of a service on `percent` of its requests. `restart` is as in
+    /// [`Self::service`].
     pub(crate) fn canary(
         &self,
         state: &State,
@@ -262,12 +269,14 @@ impl<'a> Steps<'a> {
         let is_forced = old.schedule.is_none() && (restart || (old.job.is_some() && has_failed()));
         spec.task.force_update = old.task.force_update.saturating_add(is_forced.into());
         let mut spec = service::pinned(state, &spec, Some(old));
-        // A rollback writes old data as a new revision. A service that still has that data needs no new tasks.
+        // A rollback writes old data as a new revision. A service that still has that data needs no
+        // new tasks.
         let is_stale = |used: &SecretRef| {
             state.secret(used.id).is_some_and(|secret| {
                 let has_other_data = match secret.spec.on_change {
                     OnChange::Restart => secret.revision(used.revision).data != secret.newest.data,
-                    // A file is rewritten in place, but no running process can be given a new variable.
+                    // A file is rewritten in place, but no running process can be given a new
+                    // variable.
                     OnChange::Signal(_) | OnChange::Nothing => {
                         used.is_variable && used.revision < secret.newest.number
                     }
@@ -277,7 +286,8 @@ impl<'a> Steps<'a> {
                     && !self.withholds_newest(state, used)
             })
         };
-        // New data is no reason for a job to do its work again. Its next run gets the newest anyway.
+        // New data is no reason for a job to do its work again. Its next run gets the newest
+        // anyway.
         if old.job.is_none() && spec.task.container.secrets.iter().any(is_stale) {
             let secrets = spec.task.container.secrets.iter_mut();
             for used in secrets.filter(|used| !self.withholds_newest(state, used)) {
@@ -288,13 +298,14 @@ impl<'a> Steps<'a> {
         spec
     }
 
-    /// Whether a service keeps the data that it has of this secret. A rollback must not spread what may have failed the
-    /// deployment before it.
+    /// Whether a service keeps the data that it has of this secret. A rollback must not spread what
+    /// may have failed the deployment before it.
     fn withholds_newest(&self, state: &State, used: &SecretRef) -> bool {
         self.is_rollback && rollback::lacks_doubtful_data(state, used)
     }
 
-    /// The spec with the ids that its networks, secrets and configs have now. Validation reports the missing ones.
+    /// The spec with the ids that its networks, secrets and configs have now. Validation reports
+    /// the missing ones.
     fn linked(&self, state: &State, spec: &ServiceSpec) -> ServiceSpec {
         let present = |id: NetworkId| {
             let declared = self.items.iter().find_map(|item| match &item.content {
@@ -343,7 +354,8 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a port, a route or data of it.
+/// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a
+/// port, a route or data of it.
 pub fn is_in_the_way(state: &State, old: &Service, new: &ServiceSpec) -> bool {
     let is_taken = |number| number != 0 && old.ports.iter().any(|port| port.published == number);
     let shares_port = new.endpoint.ports.iter().any(|port| is_taken(port.published));

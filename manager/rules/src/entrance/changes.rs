@@ -62,8 +62,8 @@ pub fn change(
     Ok(())
 }
 
-/// Records that a node is to leave, and says how far it has come. It stays out for at least `hold` after the wait. A node
-/// that runs no proxy has nothing to leave.
+/// Records that a node is to leave, and says how far it has come. It stays out for at least `hold`
+/// after the wait. A node that runs no proxy has nothing to leave.
 pub fn depart(
     state: &State,
     entrance: &mut Entrance,

@@ -1,7 +1,7 @@
 //! Which node holds a floating address, and what each node is told about it.
 //!
-//! An address moves only when its holder is out of service or can't hold it, and another node is known to be able to take
-//! it. So it never moves back by itself, and never to nowhere.
+//! An address moves only when its holder is out of service or can't hold it, and another node is
+//! known to be able to take it. So it never moves back by itself, and never to nowhere.
 
 use super::members::is_ingress_node;
 use shoal_model::entrance::{Entrance, NodeStanding};
@@ -11,8 +11,8 @@ use shoal_model::{Availability, Node, NodeId, Timestamp};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A holder that stays silent is told so many times to hand an address over. The first question to a daemon that has just
-/// restarted may well fail.
+/// A holder that stays silent is told so many times to hand an address over. The first question to
+/// a daemon that has just restarted may well fail.
 const HAND_OVER_TRIES: u8 = 3;
 
 /// What a node has said to its last order about an address.
@@ -50,15 +50,16 @@ pub struct Step {
 }
 
 impl Knowledge {
-    /// The role in which a node has answered without an obstacle, or with only a rival beside an address that it has.
+    /// The role in which a node has answered without an obstacle, or with only a rival beside an
+    /// address that it has.
     pub fn fulfilled(&self, node_id: NodeId) -> Option<Role> {
         let Answer::Given { role, obstacle } = self.answers.get(&node_id)? else { return None };
         let is_harmless = |obstacle: &Obstacle| obstacle.is_rival() && role.has_address();
         obstacle.as_ref().is_none_or(is_harmless).then_some(*role)
     }
 
-    /// A node for which the provider has no server has no link to the address, whatever it says itself. The holder is
-    /// judged by its assignment.
+    /// A node for which the provider has no server has no link to the address, whatever it says
+    /// itself. The holder is judged by its assignment.
     pub fn note_no_server(&mut self, floating: &FloatingAddress, node_id: NodeId) {
         if floating.holder != Some(node_id)
             && let Some(Answer::Given { obstacle, .. }) = self.answers.get_mut(&node_id)
@@ -78,7 +79,8 @@ impl Knowledge {
         self.obstacle(node_id).is_some() && self.fulfilled(node_id).is_none()
     }
 
-    /// Whether the holder may have open connections that it can still let end. Its proxy serves while its daemon is silent.
+    /// Whether the holder may have open connections that it can still let end. Its proxy serves
+    /// while its daemon is silent.
     fn owes_hand_over(&self, holder: NodeId) -> bool {
         match self.answers.get(&holder) {
             None => true,
@@ -156,7 +158,8 @@ pub fn concerned(state: &State, entrance: &Entrance) -> BTreeSet<NodeId> {
     nodes
 }
 
-/// Whether a node that is out of service has to wait, because an address is moving away from it or is about to.
+/// Whether a node that is out of service has to wait, because an address is moving away from it or
+/// is about to.
 pub(super) fn is_moving_from(entrance: &Entrance, node_id: NodeId) -> bool {
     entrance.floating.values().any(|floating| {
         let has_successor = || {
@@ -167,8 +170,9 @@ pub(super) fn is_moving_from(entrance: &Entrance, node_id: NodeId) -> bool {
     })
 }
 
-/// Whether the problem of an address keeps visitors away. One that never had a holder has none yet, and they still arrive
-/// while only a standby is hindered, or the provider merely can't be asked about what it has assigned.
+/// Whether the problem of an address keeps visitors away. One that never had a holder has none yet,
+/// and they still arrive while only a standby is hindered, or the provider merely can't be asked
+/// about what it has assigned.
 pub fn loses_visitors(state: &State, entrance: &Entrance, floating: &FloatingAddress) -> bool {
     let Some(problem) = &floating.problem else { return false };
     let Some(holder) = floating.holder else { return floating.since != Timestamp::default() };
@@ -179,7 +183,8 @@ pub fn loses_visitors(state: &State, entrance: &Entrance, floating: &FloatingAdd
 
 /// The eligible nodes that visitors should go to.
 ///
-/// Without a route no proxy runs, and the address only serves published ports. Then the nodes' own states decide.
+/// Without a route no proxy runs, and the address only serves published ports. Then the nodes' own
+/// states decide.
 pub(super) fn fittest(
     state: &State,
     entrance: &Entrance,
@@ -197,7 +202,8 @@ pub(super) fn fittest(
     ranked.into_iter().filter(|(rank, _)| Some(*rank) == best).map(|(_, id)| id).collect()
 }
 
-/// A holder whose daemon is silent keeps the address, since its proxy may well serve. Its standing decides.
+/// A holder whose daemon is silent keeps the address, since its proxy may well serve. Its standing
+/// decides.
 fn is_unfit(stored: &FloatingAddress, known: &Knowledge, id: NodeId) -> bool {
     let is_established = stored.holder == Some(id) && stored.is_settled;
     let is_doubtful = matches!(known.answers.get(&id), Some(Answer::Silence { .. }))
@@ -220,7 +226,8 @@ fn able(state: &State, stored: &FloatingAddress, known: &Knowledge) -> BTreeSet<
     state.nodes().filter(|node| is_ingress_node(node)).map(|node| node.id).filter(is_able).collect()
 }
 
-/// Prefers a node that does not lead, because its death then needs no election. Among those, addresses stay together.
+/// Prefers a node that does not lead, because its death then needs no election. Among those,
+/// addresses stay together.
 fn successor(
     entrance: &Entrance,
     stored: &FloatingAddress,
@@ -238,7 +245,8 @@ fn successor(
     ready.min_by_key(|id| (known.leader == Some(*id), !holds_other(*id)))
 }
 
-/// What is wrong with an address that does not move now. What a new leader does not know yet stays as it was.
+/// What is wrong with an address that does not move now. What a new leader does not know yet stays
+/// as it was.
 fn problem(
     state: &State,
     entrance: &Entrance,

@@ -54,10 +54,11 @@ pub(super) fn remove(entrance: &mut Entrance, address: IpAddr) -> Result<(), Fai
     Ok(())
 }
 
-/// What becomes of the floating addresses in a restored cluster, which may be a copy whose original still serves.
+/// What becomes of the floating addresses in a restored cluster, which may be a copy whose original
+/// still serves.
 ///
-/// An address of a link loses its holder, so the link is asked again before a node takes it. Nobody can be asked about a
-/// provider's address, so the user has to add that one again.
+/// An address of a link loses its holder, so the link is asked again before a node takes it. Nobody
+/// can be asked about a provider's address, so the user has to add that one again.
 pub fn forget_holders(entrance: &mut Entrance) {
     entrance.floating.retain(|_, floating| !floating.is_removed && !floating.mover.is_provider());
     for floating in entrance.floating.values_mut() {
@@ -80,7 +81,8 @@ fn check_unused(
     address: IpAddr,
     mover: &Mover,
 ) -> Result<(), Failure> {
-    // A holder lists a floating address among those of its machine, and a provider's may be configured on every machine.
+    // A holder lists a floating address among those of its machine, and a provider's may be
+    // configured on every machine.
     let may_be_listed = mover.is_provider() || entrance.floating.contains_key(&address);
     let lists_it = |node: &Node| {
         node.description.as_ref().is_some_and(|found| found.local_addresses.contains(&address))
@@ -112,7 +114,8 @@ fn check_unused(
     Ok(())
 }
 
-/// Whether the address is the first of the network or, for IPv4, its last. The smallest networks reserve neither.
+/// Whether the address is the first of the network or, for IPv4, its last. The smallest networks
+/// reserve neither.
 fn is_reserved(network: &IpNet, address: IpAddr) -> bool {
     network.prefix_len() + 1 < network.max_prefix_len()
         && (address == network.network() || (address.is_ipv4() && address == network.broadcast()))

@@ -7,7 +7,8 @@ use shoal_model::floating::FloatingAddress;
 use shoal_model::{NodeId, Timestamp};
 use shoal_store::State;
 
-/// How far a node that is drained or asked to leave has come. Every reboot, upgrade and removal goes by this.
+/// How far a node that is drained or asked to leave has come. Every reboot, upgrade and removal
+/// goes by this.
 pub fn progress(
     state: &State,
     entrance: &Entrance,
@@ -43,10 +44,11 @@ pub fn progress(
     LeaveProgress::Waiting { awaited, time_left }
 }
 
-/// What still sends visitors to a node whose proxy serves, and which has been out of service since its [`Member::since`].
+/// What still sends visitors to a node whose proxy serves, and which has been out of service since
+/// its [`Member::since`].
 ///
-/// Each way to a node has a clause here. A clause holds the node only while waiting helps: if no other node is eligible
-/// for that way, it does not. [`progress`] applies the user's bound.
+/// Each way to a node has a clause here. A clause holds the node only while waiting helps: if no
+/// other node is eligible for that way, it does not. [`progress`] applies the user's bound.
 fn awaited(state: &State, entrance: &Entrance, node_id: NodeId, now: Timestamp) -> Option<Awaited> {
     let member = entrance.members.get(&node_id)?;
     let clauses = [
@@ -57,8 +59,8 @@ fn awaited(state: &State, entrance: &Entrance, node_id: NodeId, now: Timestamp) 
     clauses.into_iter().flatten().next()
 }
 
-/// Whether visitors go on coming to a node that is out of service, because no node in service has a confirmed address or
-/// can hold a floating address.
+/// Whether visitors go on coming to a node that is out of service, because no node in service has a
+/// confirmed address or can hold a floating address.
 fn is_last_of_a_way(state: &State, entrance: &Entrance, node_id: NodeId) -> bool {
     entrance
         .floating
@@ -67,7 +69,8 @@ fn is_last_of_a_way(state: &State, entrance: &Entrance, node_id: NodeId) -> bool
         || is_in_records(state, entrance, node_id)
 }
 
-/// Why visitors would be left without a way in if the node were gone for good, and what gives them another.
+/// Why visitors would be left without a way in if the node were gone for good, and what gives them
+/// another.
 pub(crate) fn sole_way_in(state: &State, node_id: NodeId) -> Option<String> {
     let entrance = state.entrance()?;
     let is_stuck = |floating: &FloatingAddress| {

@@ -15,15 +15,15 @@ pub fn is_ingress_node(node: &Node) -> bool {
     }
 }
 
-/// Whether the node runs a proxy while there are routes. One that is demoted, or loses its label, keeps its proxy until it
-/// has left.
+/// Whether the node runs a proxy while there are routes. One that is demoted, or loses its label,
+/// keeps its proxy until it has left.
 pub fn runs_proxy(state: &State, node: &Node) -> bool {
     is_ingress_node(node)
         || state.entrance().is_some_and(|entrance| entrance.members.contains_key(&node.id))
 }
 
-/// Whether the node's proxy tells load balancers to use other nodes. It never does so if there are none, until its machine
-/// shuts down.
+/// Whether the node's proxy tells load balancers to use other nodes. It never does so if there are
+/// none, until its machine shuts down.
 pub fn is_out_of_service(state: &State, node: &Node) -> bool {
     if node.is_shutting_down() {
         return true;
@@ -37,8 +37,8 @@ pub fn is_out_of_service(state: &State, node: &Node) -> bool {
     at_rest(node) == NodeStanding::Drained && state.nodes().any(|other| is_serving(other))
 }
 
-/// Whether anything follows the set of nodes in service. Only then does the leader check the proxies, and keep
-/// the members.
+/// Whether anything follows the set of nodes in service. Only then does the leader check the
+/// proxies, and keep the members.
 pub fn is_followed(state: &State) -> bool {
     let Some(entrance) = state.entrance() else { return false };
     let followers = [
@@ -51,7 +51,8 @@ pub fn is_followed(state: &State) -> bool {
     followers.contains(&true)
 }
 
-/// The members as they follow from the store alone, for a cluster whose proxies the leader does not check.
+/// The members as they follow from the store alone, for a cluster whose proxies the leader does not
+/// check.
 pub fn assumed(state: &State) -> BTreeMap<NodeId, Member> {
     if state.routes().next().is_none() {
         return BTreeMap::new();

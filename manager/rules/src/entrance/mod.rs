@@ -1,14 +1,16 @@
 //! Which ingress nodes are in service, and when one of them may go.
 //!
-//! Whatever sends visitors to nodes reads `State::entrance`, and follows [`Entrance::in_service_among`]. It has a clause
-//! in two functions: `members::is_followed`, so that the leader checks the proxies while it is set up, and
-//! `leaving::awaited`, so that a node waits for it.
+//! Whatever sends visitors to nodes reads `State::entrance`, and follows
+//! [`Entrance::in_service_among`]. It has a clause in two functions: `members::is_followed`, so
+//! that the leader checks the proxies while it is set up, and `leaving::awaited`, so that a node
+//! waits for it.
 //!
 //! * `members` says which nodes run a proxy, and what those tell a load balancer.
 //! * `standings` turns the checks of proxies into standings, and damps a node that flaps.
 //! * `paths` finds the nodes whose proxies have lost their way to tasks.
 //! * `leaving` says how far a node has come with leaving.
-//! * `floating` chooses the holder of each floating address, and `floating_settings` adds, removes and shows them.
+//! * `floating` chooses the holder of each floating address, and `floating_settings` adds, removes
+//!   and shows them.
 //! * `changes` checks and applies what users ask for.
 
 mod changes;

@@ -1,4 +1,5 @@
-//! Tells a proxy that can't reach its tasks from an application that fails. Only the first is a reason to move visitors.
+//! Tells a proxy that can't reach its tasks from an application that fails. Only the first is a
+//! reason to move visitors.
 
 use crate::ingress_ports::IngressFindings;
 use shoal_model::ingress::Outage;
@@ -20,7 +21,8 @@ pub fn lacks_path(state: &State, suspects: &Suspects, node_id: NodeId, outage: &
     !outage.is_refused && homes.any(|home| is_suspect(node_id, home) || is_suspect(home, node_id))
 }
 
-/// Whether the node has no path to the tasks of a route that one of the nodes in `serving` still answers.
+/// Whether the node has no path to the tasks of a route that one of the nodes in `serving` still
+/// answers.
 pub fn is_cut_off(
     state: &State,
     standings: &IngressFindings,

@@ -1,4 +1,5 @@
-//! Turns what the checks have found into the next standings. This is where a node that flaps is damped.
+//! Turns what the checks have found into the next standings. This is where a node that flaps is
+//! damped.
 
 use super::leaving::progress;
 use super::members::{assumed, at_rest, is_followed, is_ingress_node, newcomer, runs_proxy};
@@ -8,7 +9,8 @@ use shoal_store::State;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a proxy must serve after a planned absence. Its node finds its ways to the other nodes in that time.
+/// How long a proxy must serve after a planned absence. Its node finds its ways to the other nodes
+/// in that time.
 const RECOVERY_PLANNED: Duration = Duration::from_secs(3);
 /// How long it must serve after its first failure. Each further failure doubles that.
 const RECOVERY_FIRST: Duration = Duration::from_secs(10);
@@ -16,7 +18,8 @@ const RECOVERY_MAX: Duration = Duration::from_secs(600);
 /// A failure that comes this long after the last one counts as a first one.
 const FAILURES_FORGOTTEN_AFTER: Duration = Duration::from_secs(1_800);
 
-/// A new proxy knows of a load balancer after this time, even of one that checks only once a minute.
+/// A new proxy knows of a load balancer after this time, even of one that checks only once a
+/// minute.
 const BALANCER_SEEN_WITHIN: Duration = Duration::from_secs(200);
 
 /// What the leader's checks say about one node at this moment. The default is "nothing".
@@ -25,7 +28,8 @@ pub struct Evidence {
     /// A check of the node has ended, with whatever result.
     pub is_checked: bool,
     pub verdict: Option<ProxyVerdict>,
-    /// Whether visitors are kept from a port that routes need, or the proxy from its tasks, if that is known.
+    /// Whether visitors are kept from a port that routes need, or the proxy from its tasks, if that
+    /// is known.
     pub is_blocked: Option<bool>,
     pub is_balanced: bool,
     /// The node's daemon has not started before this time.
@@ -48,7 +52,8 @@ pub fn watched(state: &State) -> Vec<&Node> {
     nodes.filter(|node| runs_proxy(state, node)).collect()
 }
 
-/// Brings `entrance`, a copy of the stored one, up to date. A node about which nothing is known keeps its health.
+/// Brings `entrance`, a copy of the stored one, up to date. A node about which nothing is known
+/// keeps its health.
 pub fn settle(
     state: &State,
     entrance: &mut Entrance,
@@ -63,7 +68,8 @@ pub fn settle(
         state.node(*node_id).is_some() && now < departure.until && !has_restarted
     });
     let mut nodes = watched(state);
-    // A load balancer needs no setting. It shows itself by its checks, and the set is kept from then on.
+    // A load balancer needs no setting. It shows itself by its checks, and the set is kept from
+    // then on.
     if nodes.is_empty() && evidence.values().any(|evidence| evidence.is_balanced) {
         entrance.members = assumed(state);
         for (node_id, member) in &mut entrance.members {
@@ -74,7 +80,8 @@ pub fn settle(
             return;
         }
     }
-    // The first set is stored whole, so that the visitors are not all sent to the node that has answered first.
+    // The first set is stored whole, so that the visitors are not all sent to the node that has
+    // answered first.
     let is_known = |node: &&Node| node.is_down() || of(node.id).is_checked;
     if stored.members.is_empty() && !nodes.iter().all(is_known) {
         return;
@@ -98,7 +105,8 @@ pub fn settle(
     }
 }
 
-/// Whether a node that is no longer an ingress node must keep its proxy, because visitors still come.
+/// Whether a node that is no longer an ingress node must keep its proxy, because visitors still
+/// come.
 fn is_still_needed(state: &State, stored: &Entrance, node_id: NodeId, now: Timestamp) -> bool {
     let Some(member) = stored.members.get(&node_id) else { return false };
     if member.standing < NodeStanding::Leaving {

@@ -1,6 +1,7 @@
 //! The refusals that `force` overrides, and the warnings that come with a change.
 //!
-//! They are pure functions of the store, so every client shows the same. No client has a rule of its own.
+//! They are pure functions of the store, so every client shows the same. No client has a rule of
+//! its own.
 
 mod labels;
 pub mod nodes;
@@ -13,7 +14,8 @@ mod volumes;
 use shoal_model::control::{PlannedChange, Review};
 use shoal_store::State;
 
-/// Judges a change. An object that does not exist gets no objection, as the change itself reports that.
+/// Judges a change. An object that does not exist gets no objection, as the change itself reports
+/// that.
 pub fn review(state: &State, change: &PlannedChange, force: bool) -> Review {
     let mut review = match change {
         PlannedChange::Drain(id) => nodes::drain(state, *id),

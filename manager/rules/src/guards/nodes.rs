@@ -5,8 +5,8 @@ use shoal_model::control::Review;
 use shoal_model::{NodeId, NodeState, Volume};
 use shoal_store::State;
 
-/// The volumes on a node that replicas of services are bound to. The task of a global service does not count: it ends
-/// with a drain, and has no other node to go to.
+/// The volumes on a node that replicas of services are bound to. The task of a global service does
+/// not count: it ends with a drain, and has no other node to go to.
 pub fn held_volumes(state: &State, id: NodeId) -> impl Iterator<Item = &Volume> {
     let volumes = state.volumes_by_node(id).map(|volume| &**volume);
     volumes.filter(|volume| {
@@ -77,7 +77,8 @@ pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<
             "visitors would not reach the sites any more, because {reason}: mend that, or use --force"
         ));
     }
-    // No slot is bound to the volume of a global or a removed service, but a purge deletes its data too.
+    // No slot is bound to the volume of a global or a removed service, but a purge deletes its data
+    // too.
     let held = state.volumes_by_node(id).filter(|volume| purge || !volume.bound_slots.is_empty());
     let names: Vec<_> = held.map(|volume| format!("`{}`", volume.name)).collect();
     (!names.is_empty()).then(|| {
@@ -90,7 +91,8 @@ pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<
     })
 }
 
-/// Refuses to lose a standby copy or earlier data of `volume` that is on the node `id`, and may be needed.
+/// Refuses to lose a standby copy or earlier data of `volume` that is on the node `id`, and may be
+/// needed.
 pub(super) fn spare_data(
     state: &State,
     volume: &Volume,

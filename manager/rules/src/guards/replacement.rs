@@ -1,4 +1,5 @@
-//! What becomes of a node's data when another machine takes its place. No volume is emptied without the user's word.
+//! What becomes of a node's data when another machine takes its place. No volume is emptied without
+//! the user's word.
 
 use super::nodes::spare_data;
 use crate::volumes::changes::backup_as_of;
@@ -83,8 +84,8 @@ fn without_holder(state: &State, volume: &Volume) -> Rescue {
     }
 }
 
-/// The youngest failover that takes the volume with all others of its tasks, as of one instant. Any sound copy beats a
-/// damaged one.
+/// The youngest failover that takes the volume with all others of its tasks, as of one instant. Any
+/// sound copy beats a damaged one.
 fn best_failover<'a>(state: &'a State, volume: &'a Volume) -> Option<Failover<'a>> {
     let members = mates(state, volume).into_iter().chain([volume]);
     let places = members.flat_map(|member| member.whole_copies().map(|(node_id, _)| node_id));
@@ -129,7 +130,8 @@ fn damage(state: &State, held: &HeldVolume) -> Option<String> {
     })
 }
 
-/// Tells of backups that may be gone with the node, and of the data that it has of other nodes' volumes.
+/// Tells of backups that may be gone with the node, and of the data that it has of other nodes'
+/// volumes.
 fn notes(state: &State, id: NodeId, held: &[HeldVolume]) -> Vec<String> {
     let mut notes = Vec::new();
     for volume in held.iter().filter_map(|held| state.volume(held.id)) {
@@ -157,7 +159,8 @@ fn notes(state: &State, id: NodeId, held: &[HeldVolume]) -> Vec<String> {
     notes
 }
 
-/// The paths of the node that tasks write to, or have written to, each with the name of its service.
+/// The paths of the node that tasks write to, or have written to, each with the name of its
+/// service.
 fn folders(state: &State, id: NodeId) -> BTreeSet<(String, String)> {
     let services: BTreeSet<_> = state.tasks_by_node(id).map(|task| task.service_id).collect();
     let services = services.into_iter().filter_map(|service_id| state.service(service_id));
@@ -174,7 +177,8 @@ fn folders(state: &State, id: NodeId) -> BTreeSet<(String, String)> {
     found
 }
 
-/// The constraints that the node meets by something which is not handed on, as its role and its labels are.
+/// The constraints that the node meets by something which is not handed on, as its role and its
+/// labels are.
 fn pins(state: &State, node: &Node) -> Vec<Pin> {
     let mut pins = Vec::new();
     for service in state.services().filter(|service| !service.pending_delete) {

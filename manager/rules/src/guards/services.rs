@@ -10,8 +10,8 @@ use shoal_model::{RecordedStack, Service, ServiceMode, ServiceSpec, fence};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// Each warning is given once, when the service gets the setting. `siblings` names the services that are deployed
-/// together with it. `spec` need not be valid.
+/// Each warning is given once, when the service gets the setting. `siblings` names the services
+/// that are deployed together with it. `spec` need not be valid.
 pub fn warnings(state: &State, spec: &ServiceSpec, siblings: &BTreeSet<String>) -> Vec<String> {
     let before = live_spec(state, &spec.name);
     let mut warnings = fencing_warnings(state, spec, before);
@@ -38,7 +38,8 @@ pub fn warnings(state: &State, spec: &ServiceSpec, siblings: &BTreeSet<String>) 
     warnings
 }
 
-/// 0.1.0 did not record whether `stop-first` was written, so a service that it has stored may have meant it.
+/// 0.1.0 did not record whether `stop-first` was written, so a service that it has stored may have
+/// meant it.
 fn gained_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
     let gains = stored.defaults == Defaults::Swarm
         && defaults::after_change(state, stored, spec, false).apply_to(spec);
@@ -73,7 +74,8 @@ fn lost_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) ->
     ))
 }
 
-/// A slip in a volume's name gives a database an empty folder, in which it starts without complaint.
+/// A slip in a volume's name gives a database an empty folder, in which it starts without
+/// complaint.
 fn other_volume_warnings(before: &ServiceSpec, spec: &ServiceSpec) -> Vec<String> {
     let warning = |old: &Mount| {
         let MountKind::Volume { name, .. } = &old.kind else { return None };
@@ -133,8 +135,9 @@ fn lost_variables_warning(before: &ServiceSpec, spec: &ServiceSpec) -> Option<St
     })
 }
 
-/// With any `--update-*` flag, `docker service create` also sends `stop-first`, `pause` and a monitor window of 5 s. A
-/// user may have written the same, so they count, and switch off the defaults of a route.
+/// With any `--update-*` flag, `docker service create` also sends `stop-first`, `pause` and a
+/// monitor window of 5 s. A user may have written the same, so they count, and switch off the
+/// defaults of a route.
 fn filled_in_warning(
     state: &State,
     spec: &ServiceSpec,
@@ -206,7 +209,8 @@ fn fencing_warnings(
     warnings
 }
 
-/// An affinity may name a service that comes later. But with a typing error, `--apart` would protect nothing.
+/// An affinity may name a service that comes later. But with a typing error, `--apart` would
+/// protect nothing.
 fn affinity_warnings(
     state: &State,
     spec: &ServiceSpec,
@@ -246,7 +250,8 @@ fn traefik_warning(
     (is_first && state.traefik_settings().is_none()).then(|| hint.to_owned())
 }
 
-/// Says that the replicas in `spec` have no effect. That is no error, because `docker stack deploy` always sends them.
+/// Says that the replicas in `spec` have no effect. That is no error, because `docker stack deploy`
+/// always sends them.
 fn replicas_warning(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<String> {
     let asked = spec.autoscaled_replicas()?;
     let kept = before?.autoscaled_replicas()?;

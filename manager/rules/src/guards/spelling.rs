@@ -1,8 +1,10 @@
-//! Labels of a service that are nearly one of Shoal's settings. Any label is valid, so they would be kept without a word.
+//! Labels of a service that are nearly one of Shoal's settings. Any label is valid, so they would
+//! be kept without a word.
 
 const PREFIX: &str = "shoal.";
 
-/// The labels that stand for settings of a service, without the prefix. `shoal_wire::docker::settings` reads them.
+/// The labels that stand for settings of a service, without the prefix.
+/// `shoal_wire::docker::settings` reads them.
 const SETTINGS: &str = "apart autoscale cloud-metadata cpu-shares devices down-limit drain-timeout \
     follow-image judge liveness near on-partition overlap privileged promote-after readiness \
     rebalance rebalance-after routes schedule secret-env shm-size sticky time-zone update-deadline";
@@ -20,7 +22,8 @@ pub(super) fn warning(label: &str) -> Option<String> {
         .then(|| format!("the label `{label}` has no effect; did you mean `{PREFIX}{meant}`?"))
 }
 
-/// Says that a label of the containers names a setting, which is read only from the labels of the service.
+/// Says that a label of the containers names a setting, which is read only from the labels of the
+/// service.
 pub(super) fn misplaced_warning(label: &str) -> Option<String> {
     let name = label.strip_prefix(PREFIX)?;
     SETTINGS.split(' ').any(|own| own == name).then(|| {

@@ -8,7 +8,8 @@ use shoal_model::{Labels, ServiceSpec};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The warnings about the services among `items`. `names` has all services that are deployed together.
+/// The warnings about the services among `items`. `names` has all services that are deployed
+/// together.
 pub(super) fn warnings(state: &State, items: &[Item], names: &BTreeSet<String>) -> Vec<String> {
     let mut warnings = option_warnings(state, items);
     for item in items {
@@ -43,7 +44,8 @@ fn option_warnings(state: &State, items: &[Item]) -> Vec<String> {
     changed.into_iter().map(warning).collect()
 }
 
-/// The name and the driver's options of each volume that a service mounts, and that is not external to its stack.
+/// The name and the driver's options of each volume that a service mounts, and that is not external
+/// to its stack.
 fn declared_volumes(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &Labels)> {
     spec.task.container.mounts.iter().filter_map(|mount| {
         let MountKind::Volume { name, options, labels, .. } = &mount.kind else { return None };

@@ -86,7 +86,8 @@ pub(super) fn tie(
     Ok(())
 }
 
-/// The writes that store `new` within the bounds. There are none if an earlier attempt has stored it.
+/// The writes that store `new` within the bounds. There are none if an earlier attempt has stored
+/// it.
 pub(crate) fn store(
     state: &State,
     identity: &Identity,
@@ -135,7 +136,8 @@ fn full(name: &str, bound: usize) -> Failure {
     ))
 }
 
-/// Fails if the credential is gone. So of two entries that trade the same one, the store takes only the first.
+/// Fails if the credential is gone. So of two entries that trade the same one, the store takes only
+/// the first.
 pub const fn removal(id: CredentialId) -> StoreAction {
     StoreAction::Remove { key: ObjectKey::Credential(id), version: None }
 }
@@ -159,8 +161,9 @@ fn handed_in<'a>(
     })
 }
 
-/// Trades an invitation for a certificate. The same trade may be asked for again, and then writes nothing. That works
-/// only for `REPEAT_MAX`, because a used invitation and a certificate prove nothing: neither is kept secret.
+/// Trades an invitation for a certificate. The same trade may be asked for again, and then writes
+/// nothing. That works only for `REPEAT_MAX`, because a used invitation and a certificate prove
+/// nothing: neither is kept secret.
 pub fn redeem_invitation(
     state: &State,
     invitation: &CredentialDigest,
@@ -219,7 +222,8 @@ pub fn create_link(
     Ok(child(state, parent_id, CredentialKind::Link, link, now)?.0)
 }
 
-/// Trades the code of a link for a session. A manager chooses the session, so it exists only if this trade has made it.
+/// Trades the code of a link for a session. A manager chooses the session, so it exists only if
+/// this trade has made it.
 pub fn redeem_link(
     state: &State,
     link: &CredentialDigest,

@@ -19,7 +19,8 @@ const IDENTITIES_MAX: usize = 2_000;
 const NAME_BYTES_MAX: usize = 40;
 /// Records would not tell an identity with such a name from those who have none.
 const RESERVED_NAMES: [&str; 2] = ["root", "stranger"];
-/// How long an identity is listed after it has expired, so that people can see why a login has stopped.
+/// How long an identity is listed after it has expired, so that people can see why a login has
+/// stopped.
 pub(super) const KEPT_EXPIRED: Duration = DAY.saturating_mul(7);
 
 /// The identity with this name.
@@ -37,8 +38,8 @@ pub fn view(state: &State, identity: &Identity, now: Timestamp) -> IdentityView 
     IdentityView { identity: identity.clone(), credentials }
 }
 
-/// The writes that make an identity and its first credential. It takes the place of one of that name that has expired.
-/// An invitation ends with the login `maker`.
+/// The writes that make an identity and its first credential. It takes the place of one of that
+/// name that has expired. An invitation ends with the login `maker`.
 pub fn create(
     state: &State,
     request: &CreateIdentity,
@@ -138,7 +139,8 @@ fn taken(holder: &Identity) -> Failure {
     Failure::new(ErrorCode::AlreadyExists, message)
 }
 
-/// The writes that give a person a new invitation, which ends with the login `maker`. An earlier one stops working.
+/// The writes that give a person a new invitation, which ends with the login `maker`. An earlier
+/// one stops working.
 pub fn invite_again(
     state: &State,
     name: &str,

@@ -1,4 +1,5 @@
-//! Making, changing and expiring identities and their credentials. See docs/reference/identities.md.
+//! Making, changing and expiring identities and their credentials. See
+//! docs/reference/identities.md.
 
 pub mod credentials;
 pub mod grants;

@@ -227,7 +227,8 @@ fn trade_can_be_repeated_only_for_a_short_time() {
     assert_eq!(world.refusal(laptop), None);
 }
 
-/// The token `ci` is an admin for an hour, and its browser has made the invitation `second` for `anna`.
+/// The token `ci` is an admin for an hour, and its browser has made the invitation `second` for
+/// `anna`.
 fn invited_by_admin() -> (World, CredentialDigest) {
     let mut world = World::new();
     let token = world.token("token", DAY / 24);

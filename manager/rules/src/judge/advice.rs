@@ -1,4 +1,5 @@
-//! What the requests so far say to a user who has to decide about a canary. It decides nothing by itself.
+//! What the requests so far say to a user who has to decide about a canary. It decides nothing by
+//! itself.
 
 use super::statistics::{LARGE_SHARE, failed_share, seems_worse};
 use super::trial::has_served_well;
@@ -8,7 +9,8 @@ use shoal_model::survey::Score;
 
 /// `progress` has the two versions, and `alarm` is the one about their service.
 ///
-/// A canary counts as failing on much less evidence than its abort needs, because this only holds a user back.
+/// A canary counts as failing on much less evidence than its abort needs, because this only holds a
+/// user back.
 pub fn canary_health(
     progress: &ServiceProgress,
     score: Score,

@@ -1,4 +1,5 @@
-//! The numbers that proxies have sent, and what is left of them without any one client, path or node.
+//! The numbers that proxies have sent, and what is left of them without any one client, path or
+//! node.
 
 use super::statistics::failed_share;
 use shoal_model::NodeId;
@@ -49,9 +50,11 @@ impl Evidence {
         Score { visitors: tallies.map(Tally::visitors), probes: tallies.map(|tally| tally.probes) }
     }
 
-    /// The requests of visitors: all of them first, and then without each client, each path and each node.
+    /// The requests of visitors: all of them first, and then without each client, each path and
+    /// each node.
     ///
-    /// The only ingress node of a cluster has to be believed. It is left out only if the cluster `has_second_node`.
+    /// The only ingress node of a cluster has to be believed. It is left out only if the cluster
+    /// `has_second_node`.
     pub(super) fn visitor_views(&self, has_second_node: bool) -> Vec<Versions<Counts>> {
         let tallies = self.tallies();
         let both = views(&tallies.old).zip(views(&tallies.new));
@@ -90,14 +93,16 @@ pub(super) fn views(tally: &Tally) -> impl Iterator<Item = Counts> {
     [tally.visitors()].into_iter().chain(parts)
 }
 
-/// Whether the failures are those of one path, while others are served. That path may be the one that probes ask for.
+/// Whether the failures are those of one path, while others are served. That path may be the one
+/// that probes ask for.
 pub(super) fn serves_other_paths(tally: &Tally) -> bool {
     let share = failed_share(tally.visitors());
     without_each(&tally.paths)
         .any(|rest| rest.served >= SERVED_MIN && failed_share(rest) <= share / 4.0)
 }
 
-/// Whether only one path of the new version has failed, and visitors ask for others that it has hardly been tried on.
+/// Whether only one path of the new version has failed, and visitors ask for others that it has
+/// hardly been tried on.
 pub(super) fn has_untried_paths(tallies: &Versions<Tally>) -> bool {
     let mut rests = without_each(&tallies.old.paths).zip(without_each(&tallies.new.paths));
     rests.any(|(old, new)| new.failed == 0 && old.plus(new).served > 0)

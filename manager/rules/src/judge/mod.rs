@@ -1,10 +1,12 @@
 //! Judges versions and routes by their requests. See docs/reference/requests.md.
 //!
-//! The input is what proxies answer to [surveys](shoal_model::survey). Anybody on the internet can shape those numbers, so a
-//! finding must either hold without any one client and without any one path, or be confirmed by the proxies' own probes.
+//! The input is what proxies answer to [surveys](shoal_model::survey). Anybody on the internet can
+//! shape those numbers, so a finding must either hold without any one client and without any one
+//! path, or be confirmed by the proxies' own probes.
 //!
 //! * `release` says which services are judged, and has the verdicts.
-//! * `trial` compares the two versions of one release. `watch` finds a route that fails a large share of its requests.
+//! * `trial` compares the two versions of one release. `watch` finds a route that fails a large
+//!   share of its requests.
 //! * `stall` finds a new version that answers only some of its requests.
 //! * `advice` tells a user whether a canary looks well.
 //! * `evidence` holds the numbers, and `statistics` says when they differ.

@@ -10,7 +10,8 @@ use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Requests decide for this long after a release has begun. Later failures more likely have another cause.
+/// Requests decide for this long after a release has begun. Later failures more likely have another
+/// cause.
 const JUDGED_FOR: Duration = Duration::from_secs(3_600);
 
 /// The most tasks of a version whose requests are counted.
@@ -30,7 +31,8 @@ pub struct Rules {
     pub(super) promote_after: Option<Duration>,
 }
 
-/// The tasks that serve, and the canary's share. Numbers from before a change of these don't compare with later ones.
+/// The tasks that serve, and the canary's share. Numbers from before a change of these don't
+/// compare with later ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lineup {
     pub(super) tasks: Versions<BTreeSet<TaskId>>,
@@ -44,7 +46,8 @@ pub enum ReleaseVerdict {
     NoObjection,
     /// The old tasks of an update must stay for a little longer.
     Pending,
-    /// An update goes on although its new version has failed most requests, because too few have seen that.
+    /// An update goes on although its new version has failed most requests, because too few have
+    /// seen that.
     Unconfirmed(Score),
     /// The release is to be taken back.
     Failed(Score),
@@ -56,7 +59,8 @@ pub enum ReleaseVerdict {
 pub type ReleaseVerdicts = BTreeMap<ServiceId, (Release, ReleaseVerdict)>;
 
 impl Release {
-    /// The service's canary, or its update if that may roll back. `None` also while a proxy could be too old for a survey.
+    /// The service's canary, or its update if that may roll back. `None` also while a proxy could
+    /// be too old for a survey.
     pub fn of(state: &State, service: &Service) -> Option<Self> {
         let status = service.update_status.as_ref()?;
         let is_canary = status.canary.is_some();
@@ -107,7 +111,8 @@ impl ReleaseVerdict {
         }
     }
 
-    /// The verdict that the orchestrator follows. An update that nobody has looked at yet has to wait for that.
+    /// The verdict that the orchestrator follows. An update that nobody has looked at yet has to
+    /// wait for that.
     pub fn on(state: &State, service: &Service, now: Timestamp, all: &ReleaseVerdicts) -> Self {
         let release = Release::of(state, service);
         let Some(release) = release.filter(|release| release.rules(service, now).is_some()) else {

@@ -1,6 +1,7 @@
 //! Finds a new version that answers some requests and leaves the others hanging.
 //!
-//! That is the usual hang: a lock or a pool is stuck, and the front page, which probes ask for, needs neither.
+//! That is the usual hang: a lock or a pool is stuck, and the front page, which probes ask for,
+//! needs neither.
 
 use super::evidence::{Evidence, Window};
 use super::statistics::{
@@ -11,16 +12,18 @@ use shoal_model::survey::{Counts, Tally, Versions};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// So many good answers, with few unanswered requests among them, show that a version has finished loading.
+/// So many good answers, with few unanswered requests among them, show that a version has finished
+/// loading.
 const ANSWERS_FOR_RECOVERY: u64 = 5;
-/// The seconds within which those are looked for. A quiet site needs long for them, and a busy one shows them soon.
+/// The seconds within which those are looked for. A quiet site needs long for them, and a busy one
+/// shows them soon.
 const RECOVERY_SPANS_S: [u64; 4] = [2, 4, 8, 16];
 
 /// What is known of one lineup. All times are by the loop's steady clock.
 #[derive(Debug, Default)]
 pub(super) struct Stall {
-    /// The requests since the new version's first answer, or since it last answered well. Before that first answer it is
-    /// silent, which is another matter.
+    /// The requests since the new version's first answer, or since it last answered well. Before
+    /// that first answer it is silent, which is another matter.
     evidence: Option<Evidence>,
     since: Option<Duration>,
 }

@@ -8,7 +8,8 @@ const FAILURES_MIN: u64 = 8;
 /// One request without an answer may be that of a client that has left at once.
 const UNANSWERED_MIN: u64 = 2;
 
-/// The G statistic that chance reaches about once in 250,000 comparisons. A release is looked at many times.
+/// The G statistic that chance reaches about once in 250,000 comparisons. A release is looked at
+/// many times.
 const CERTAIN: f64 = 20.0;
 
 /// The G statistic that chance reaches about once in 40 comparisons.
@@ -17,7 +18,8 @@ const LIKELY: f64 = 4.0;
 /// A share of failures that is never usual.
 pub(super) const LARGE_SHARE: f64 = 0.25;
 
-/// The share of failures from which a canary can be aborted. Half of it stands in the way of a promotion.
+/// The share of failures from which a canary can be aborted. Half of it stands in the way of a
+/// promotion.
 const CANARY_SHARE_MIN: f64 = 0.02;
 
 /// The share of the requests that have failed, from 0 to 1. It is 0 if there were none.
@@ -30,10 +32,11 @@ pub(super) fn at_worst(counts: Counts) -> Counts {
     Counts { failed: counts.total() - counts.served, ..counts }
 }
 
-/// Whether the new version fails clearly more than the old one. For an update it must also fail most requests.
+/// Whether the new version fails clearly more than the old one. For an update it must also fail
+/// most requests.
 ///
-/// A request that the old version has not answered counts as failed. When a database dies, the old version often hangs on its
-/// open connections, while the new one fails at once.
+/// A request that the old version has not answered counts as failed. When a database dies, the old
+/// version often hangs on its open connections, while the new one fails at once.
 pub(super) fn is_clearly_worse(counts: Versions<Counts>, is_canary: bool) -> bool {
     let Versions { old, new } = counts;
     let old = at_worst(old);
@@ -50,7 +53,8 @@ pub(super) fn fails_most_unlike_old(counts: Versions<Counts>) -> bool {
     share > 0.5 && share > 2.0 * failed_share(at_worst(counts.old))
 }
 
-/// Whether the new version leaves a large share of its requests without any answer, unlike the old one.
+/// Whether the new version leaves a large share of its requests without any answer, unlike the old
+/// one.
 pub(super) fn leaves_unanswered(counts: Versions<Counts>) -> bool {
     let Versions { old, new } = counts;
     let share = unanswered_share(new);
@@ -74,7 +78,8 @@ pub(super) fn seems_worse(counts: Versions<Counts>, is_canary: bool) -> bool {
     is_above && (failed_share(new) >= LARGE_SHARE || (is_canary && is_likely))
 }
 
-/// The likelihood-ratio test for two shares. Unlike a z-test, it does not overrate a few failures in a small sample.
+/// The likelihood-ratio test for two shares. Unlike a z-test, it does not overrate a few failures
+/// in a small sample.
 fn g_statistic(old: Counts, new: Counts) -> f64 {
     let failed = old.failed as f64 + new.failed as f64;
     let pooled = failed / (old.total() as f64 + new.total() as f64).max(1.0);

@@ -154,7 +154,8 @@ fn what_earlier_tasks_have_left_unanswered_while_they_started_is_no_reason_for_a
         let counts = Counts { sent, served, failed: 0 };
         Tally { clients: [counts; BUCKETS], paths: [counts; BUCKETS], probes: Counts::default() }
     };
-    // The first new task is starting for 20 s. At the end of the wait, the third is, beside two that serve.
+    // The first new task is starting for 20 s. At the end of the wait, the third is, beside two
+    // that serve.
     for (second, new_tasks, new) in [(0, 1, answered(0, 10)), (55, 3, answered(2, 3))] {
         let now = Duration::from_secs(second);
         let ids = Versions { old: 0..1, new: 1..1 + new_tasks };

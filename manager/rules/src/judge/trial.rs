@@ -1,8 +1,9 @@
 //! Compares the two versions of one release.
 //!
-//! A verdict against a release takes two steps. Some requests raise a *suspicion*, which costs nothing but a short wait and
-//! some probes. Only what is counted after that can fail the release. So the old version has to serve while the new one is
-//! known to fail, and a fault that hits both decides nothing, whenever it begins.
+//! A verdict against a release takes two steps. Some requests raise a *suspicion*, which costs
+//! nothing but a short wait and some probes. Only what is counted after that can fail the release.
+//! So the old version has to serve while the new one is known to fail, and a fault that hits both
+//! decides nothing, whenever it begins.
 
 use super::evidence::{
     Evidence, SERVED_MIN, WINDOW, Window, has_untried_paths, serves_other_paths,
@@ -26,30 +27,39 @@ const REQUESTS_FOR_UPDATE: u64 = 10;
 const VISITORS_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// The same as [`WAIT_MAX`] for a site without visitors.
 const QUIET_WAIT_MAX: Duration = Duration::from_secs(3);
-/// Probes alone fail an update only after this long. No visitor suffers meanwhile, and the program may be warming up.
+/// Probes alone fail an update only after this long. No visitor suffers meanwhile, and the program
+/// may be warming up.
 const UNVISITED_FAILING_MAX: Duration = Duration::from_secs(60);
 /// A canary must have served so many requests of visitors to be promoted.
 pub const REQUESTS_FOR_PROMOTION: u64 = 50;
-/// So many good probes confirm a promotion that would otherwise rest on one client, one path or one node.
+/// So many good probes confirm a promotion that would otherwise rest on one client, one path or one
+/// node.
 const PROBES_FOR_PROMOTION: u64 = 8;
-/// In a part of the requests, fewer failures raise no suspicion. A stray one must not block a promotion for ever.
+/// In a part of the requests, fewer failures raise no suspicion. A stray one must not block a
+/// promotion for ever.
 const FAILURES_IN_PART_MIN: u64 = 3;
 /// How long the proxies are polled faster after a version first looks faulty.
 const URGENT_FOR: Duration = Duration::from_secs(10);
-/// A new version that has answered none of its requests for this long is probed, and keeps an update waiting.
+/// A new version that has answered none of its requests for this long is probed, and keeps an
+/// update waiting.
 const SILENCE_NOTICED: Duration = Duration::from_secs(2);
-/// After this long it has failed, and so has one that [stalls](Stall). Some servers listen at once, and take that long to load their program.
+/// After this long it has failed, and so has one that [stalls](Stall). Some servers listen at once,
+/// and take that long to load their program.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The same as [`WAIT_MAX`], while the new version is silent or stalls, or only more requests are missing to fail it.
+/// The same as [`WAIT_MAX`], while the new version is silent or stalls, or only more requests are
+/// missing to fail it.
 const LONG_WAIT_MAX: Duration = Duration::from_secs(50);
 /// Within this time both versions get a probe, even if those of one run into their timeout.
 const PROBED_WITHIN: Duration = Duration::from_secs(15);
-/// While a trial is urgent, each survey orders probes until each node has sent each version so many. That decides a clear case.
+/// While a trial is urgent, each survey orders probes until each node has sent each version so
+/// many. That decides a clear case.
 const QUICK_PROBES_PER_NODE: u64 = 16;
-/// The time between two surveys with probes otherwise. Each is a request that the programs have to work for, also the old one.
+/// The time between two surveys with probes otherwise. Each is a request that the programs have to
+/// work for, also the old one.
 const PROBE_PERIOD: Duration = Duration::from_secs(4);
 
-/// Whether a canary has served enough visitors for a promotion, and no worse than the stable version.
+/// Whether a canary has served enough visitors for a promotion, and no worse than the stable
+/// version.
 pub(super) fn has_served_well(score: Score) -> bool {
     score.visitors.new.served >= REQUESTS_FOR_PROMOTION
         && !seems_worse(score.visitors.map(|counts| at_worst(*counts)), true)
@@ -109,8 +119,9 @@ impl Trial {
 
     /// Notes which tasks serve, and returns whether that has changed.
     ///
-    /// The new version gets more of the requests as an update goes on. A fault of both that begins late would look like its
-    /// own in sums over the whole time, so what may fail it is counted anew.
+    /// The new version gets more of the requests as an update goes on. A fault of both that begins
+    /// late would look like its own in sums over the whole time, so what may fail it is counted
+    /// anew.
     pub fn line_up(&mut self, lineup: Lineup, now: Duration) -> bool {
         if lineup == self.lineup {
             return false;
@@ -162,7 +173,8 @@ impl Trial {
         }
     }
 
-    /// The verdict by all answers so far. `nodes` are those that should answer: the ingress nodes that are up and have a proxy.
+    /// The verdict by all answers so far. `nodes` are those that should answer: the ingress nodes
+    /// that are up and have a proxy.
     pub fn assess(
         &mut self,
         rules: Option<Rules>,
@@ -176,7 +188,8 @@ impl Trial {
         };
         let has_second_node = nodes.len() > 1;
         let mut recent = Evidence::joined(self.recent.last(WINDOW, now));
-        // Otherwise a node could lie and then withdraw, and its numbers would pass for those of the only node.
+        // Otherwise a node could lie and then withdraw, and its numbers would pass for those of the
+        // only node.
         for evidence in [&mut recent, &mut self.total, &mut self.inquiry] {
             evidence.keep(nodes);
         }
@@ -204,7 +217,8 @@ impl Trial {
         ReleaseVerdict::NoObjection
     }
 
-    /// Raises or ends the alarm about a canary that fails a large share of its requests, and returns it.
+    /// Raises or ends the alarm about a canary that fails a large share of its requests, and
+    /// returns it.
     pub fn alarm(&mut self, now: Duration) -> Option<Degree> {
         self.canary.assess(now)
     }
@@ -282,8 +296,8 @@ impl Trial {
             && self.inquiry.probe_views(has_second_node).into_iter().all(is_worse)
     }
 
-    /// Whether the new version has long left most visitors without an answer, or all of them and the probes of two nodes,
-    /// while the old one serves.
+    /// Whether the new version has long left most visitors without an answer, or all of them and
+    /// the probes of two nodes, while the old one serves.
     fn hangs(&self, nodes: &BTreeSet<NodeId>, now: Duration) -> bool {
         if self.stall.lasted(now) >= Some(SILENCE_MAX) && self.stall.is_widespread(nodes.len() > 1)
         {
@@ -303,7 +317,8 @@ impl Trial {
             && latest.probe_views(nodes.len() > 1).iter().all(confirms)
     }
 
-    /// Whether the new version has served nobody yet, while the old one answers the latest probes of two nodes.
+    /// Whether the new version has served nobody yet, while the old one answers the latest probes
+    /// of two nodes.
     fn serves_nobody(&self, nodes: &BTreeSet<NodeId>, now: Duration) -> bool {
         let mut latest = Evidence::joined(self.recent.last(PROBED_WITHIN, now));
         latest.keep(nodes);
@@ -326,7 +341,8 @@ impl Trial {
         // A node that has not answered yet may be the one that has all the visitors.
         let is_quiet = nodes.iter().all(|node_id| self.visited.get(node_id) == Some(&false));
         let score = self.score();
-        // Failures that the old version shares may be those of one busy URL, which would hide all others.
+        // Failures that the old version shares may be those of one busy URL, which would hide all
+        // others.
         let is_well = failed_share(score.visitors.new) < LARGE_SHARE;
         let visitors = if is_well { score.visitors.new } else { Counts::default() };
         let is_tried = visitors.plus(score.probes.new).ended() >= REQUESTS_FOR_UPDATE;
@@ -340,7 +356,8 @@ impl Trial {
         if (is_failing || is_silent || stalls) && self.compared_for(now) < LONG_WAIT_MAX {
             return ReleaseVerdict::Pending;
         }
-        // New tasks begin the count anew, and that must not let a version through which has served nothing so far.
+        // New tasks begin the count anew, and that must not let a version through which has served
+        // nothing so far.
         let is_unserved = score.probes.old.served > 0 && score.probes.new.served == 0;
         let wait_max = if is_quiet && is_unserved {
             UNVISITED_FAILING_MAX
@@ -350,7 +367,8 @@ impl Trial {
             WAIT_MAX
         };
         if nodes.is_empty() || is_cleared || self.compared_for(now) >= wait_max {
-            // The totals also hold what earlier tasks have left unanswered while they were starting.
+            // The totals also hold what earlier tasks have left unanswered while they were
+            // starting.
             let hangs = stalls && self.stall.is_most();
             let score = if hangs { self.score_with_unanswered() } else { score };
             if is_clearly_worse(score.visitors, false) {

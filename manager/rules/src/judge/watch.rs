@@ -10,7 +10,8 @@ use shoal_model::survey::{Counts, Tally};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Fewer failures of visitors within the window raise an alarm only if they are most of them, and probes fail too.
+/// Fewer failures of visitors within the window raise an alarm only if they are most of them, and
+/// probes fail too.
 const FAILURES_MIN: u64 = 5;
 /// So many failed probes confirm what visitors see, and so many good ones in a row withdraw that.
 const PROBES_MIN: u64 = 2;
@@ -48,7 +49,8 @@ pub struct Alarms {
 #[derive(Debug, Default)]
 pub struct Watch {
     recent: Window<Tally>,
-    /// The requests that made the leader begin the watch, and when. Their clients and paths are not known.
+    /// The requests that made the leader begin the watch, and when. Their clients and paths are not
+    /// known.
     first: Option<(Duration, Counts)>,
     is_raised: bool,
     /// Since when the requests disagree with `is_raised`.
@@ -63,7 +65,8 @@ impl Watch {
         Self { first: Some((now, first)), ..Self::default() }
     }
 
-    /// Begins because an earlier leader has raised an alarm for the route's service. Failing probes alone renew it.
+    /// Begins because an earlier leader has raised an alarm for the route's service. Failing probes
+    /// alone renew it.
     pub fn inherited() -> Self {
         Self { is_raised: true, ..Self::default() }
     }
@@ -103,7 +106,8 @@ impl Watch {
         let latest = self.sum(RECOVERY, now);
         let is_well =
             |counts: Counts| counts.served >= SERVED_MIN && failed_share(counts) < USUAL_SHARE;
-        // One client can't raise an alarm, but nobody may be told that all is well while its requests still fail.
+        // One client can't raise an alarm, but nobody may be told that all is well while its
+        // requests still fail.
         let goes_on = self.is_raised && without_each(&all.paths).all(|rest| self.is_large(rest));
         let is_widespread = goes_on || views(&all).all(|view| self.is_large(view));
         let is_confirmed = (self.is_raised || self.is_suspect(&all, now))
@@ -123,7 +127,8 @@ impl Watch {
         ((is_widespread || is_confirmed) && !has_recovered).then_some(degree)
     }
 
-    /// Whether the last visitors were all served. An alarm that began now might tell of an outage that is over.
+    /// Whether the last visitors were all served. An alarm that began now might tell of an outage
+    /// that is over.
     fn serves_newest(&self, now: Duration) -> bool {
         let slices = self.recent.last(WINDOW, now).map(Tally::visitors);
         let newest = slices.filter(|counts| counts.served > 0 || counts.failed > 0).last();

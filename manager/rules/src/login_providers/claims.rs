@@ -139,7 +139,8 @@ fn meets_implied(purpose: &Purpose, required: &Required, claims: &Claims) -> boo
     if means_branch && claims.single("ref_type") != Some("branch") {
         return false;
     }
-    // A stranger can cause `pull_request_target` or `issue_comment`, and such a job has the `ref` of the main branch.
+    // A stranger can cause `pull_request_target` or `issue_comment`, and such a job has the `ref`
+    // of the main branch.
     vocabulary(purpose).is_none_or(|words| {
         let trigger = claims.single(words.trigger);
         required.contains_key(words.trigger)

@@ -24,7 +24,8 @@ const FORGOTTEN_MAX: usize = 200;
 const CLOCK_MARGIN: Duration = Duration::from_secs(600);
 const VALUE_CHARS_MAX: usize = 255;
 
-/// The writes of a login, and its outcome. There are none if an earlier attempt has made the session.
+/// The writes of a login, and its outcome. There are none if an earlier attempt has made the
+/// session.
 pub fn log_in(
     state: &State,
     request: &LogInByProvider,
@@ -112,7 +113,8 @@ fn for_shell(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// The store takes only one entry that creates the record, so two managers can't both accept a token.
+/// The store takes only one entry that creates the record, so two managers can't both accept a
+/// token.
 fn spend(
     state: &State,
     token: &VerifiedToken,

@@ -1,4 +1,5 @@
-//! The providers of OpenID Connect, and who their tokens log in as. See docs/reference/single-sign-on.md.
+//! The providers of OpenID Connect, and who their tokens log in as. See
+//! docs/reference/single-sign-on.md.
 
 mod claims;
 pub mod login;

@@ -24,7 +24,8 @@ const AUTHORITIES_BYTES_MAX: usize = 32 << 10;
 const JOB_LOGIN_MAX: Duration = Duration::from_secs(6 * 3600);
 const PERSON_LOGIN_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The write that adds a provider or replaces its settings. `None` if an earlier attempt has done that.
+/// The write that adds a provider or replaces its settings. `None` if an earlier attempt has done
+/// that.
 pub fn add(state: &State, request: &AddProvider) -> Result<Option<StoreAction>, Failure> {
     let spec = ProviderSpec::clone(&request.spec);
     validate(&spec)?;
@@ -35,7 +36,8 @@ pub fn add(state: &State, request: &AddProvider) -> Result<Option<StoreAction>, 
             ErrorCode::AlreadyExists,
             format!("provider `{name}` exists already: choose another name, or add `--replace`"),
         )),
-        // Its users were added for the subjects of one issuer, and checked by the rules of one purpose.
+        // Its users were added for the subjects of one issuer, and checked by the rules of one
+        // purpose.
         Some(old) if old.spec.issuer != spec.issuer || system(&old.spec) != system(&spec) => {
             Err(Failure::precondition(format!(
                 "provider `{name}` can't get another issuer or type: add a provider with another name"
@@ -128,7 +130,8 @@ pub fn removal(state: &State, id: ProviderId) -> Vec<StoreAction> {
     users(state, id).map(|(user, _)| lifecycle::removal(user.id)).chain([own]).collect()
 }
 
-/// Tells if a provider has the last admins. Nothing is refused, because a manager's socket needs no login.
+/// Tells if a provider has the last admins. Nothing is refused, because a manager's socket needs no
+/// login.
 pub fn removal_warning(state: &State, id: ProviderId, now: Timestamp) -> Option<String> {
     let is_admin = |user: &Identity| is_current(user, now) && user.access().is_admin();
     let own = users(state, id).filter(|(user, _)| is_admin(user)).count();

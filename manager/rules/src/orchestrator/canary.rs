@@ -1,7 +1,7 @@
 //! A service with a canary: two versions side by side, each planned like a service of its own.
 //!
-//! Both count their slots from 1. A promotion therefore finds a new task beside an old one, as in an update that starts
-//! first, and the updater goes on from there.
+//! Both count their slots from 1. A promotion therefore finds a new task beside an old one, as in
+//! an update that starts first, and the updater goes on from there.
 
 use super::inputs::{DownNodes, Inputs, is_wanted};
 use super::places::end;
@@ -57,7 +57,8 @@ fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
         ReleaseVerdict::Failed(score) => {
             let mut actions = fail_by_requests(inputs, status, score);
             let ends_canary = |action: &StoreAction| matches!(action, StoreAction::Update(Object::Service(new)) if new.canary().is_none());
-            // The tasks end in the same entry, or they would get the traffic of the virtual address for a moment.
+            // The tasks end in the same entry, or they would get the traffic of the virtual address
+            // for a moment.
             if actions.iter().any(ends_canary) {
                 let own = inputs.tasks().filter(|task| is_wanted(task) && service.is_canary(task));
                 actions.extend(own.map(|task| end(task, TaskState::Shutdown)));

@@ -1,7 +1,7 @@
 //! Scheduled jobs: decides when a run begins and ends. In between it is a job like any other.
 //!
-//! One write of the service marks a time as handled and begins its run. The store refuses that write if the service has
-//! changed, so no two leaders can act on the same time.
+//! One write of the service marks a time as handled and begins its run. The store refuses that
+//! write if the service has changed, so no two leaders can act on the same time.
 
 use super::inputs::{Inputs, NodePresence, is_wanted};
 use super::new_task::TaskFactory;
@@ -19,7 +19,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce()
     let mut runs = inputs.service.runs.clone();
     let is_running = runs.find(RunState::Running).is_some();
     let factory = TaskFactory::new(inputs);
-    // An unassigned task may be waiting for a node that only the old spec asks for, so the run would never end.
+    // An unassigned task may be waiting for a node that only the old spec asks for, so the run
+    // would never end.
     let waits_outdated = |task: &Task| {
         is_live(task) && task.status.state < TaskState::Assigned && factory.would_differ(task)
     };
@@ -92,7 +93,8 @@ fn is_not_given_up(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
     presence != NodePresence::Lost
 }
 
-/// How the current run has ended, if it has. A lost node fails the run of a global job and does not hold up the next.
+/// How the current run has ended, if it has. A lost node fails the run of a global job and does not
+/// hold up the next.
 fn outcome(inputs: &Inputs<'_>, pass: &mut Pass) -> Option<RunState> {
     let own = || tasks(inputs).filter(|task| task.spec_version == inputs.service.spec_version);
     let is_open = |task: &Task| is_live(task) || holds_node(task);

@@ -29,8 +29,8 @@ pub(super) fn left(
     {
         allowed += service.drain_timeout(true);
     }
-    // Progress is the end of an old task, a place's first failure, or a step of a new task. None of them can repeat
-    // for ever, since a place that keeps failing is left out.
+    // Progress is the end of an old task, a place's first failure, or a step of a new task. None of
+    // them can repeat for ever, since a place that keeps failing is left out.
     let tasks = inputs.state.tasks_by_service(service.id).map(|task| &**task);
     let retired = tasks.filter(|task| !is_wanted(task) && task.spec_version < service.spec_version);
     let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
@@ -56,7 +56,8 @@ fn may_drain(task: &Task) -> bool {
     !is_wanted(task) && task.status.state == TaskState::Running
 }
 
-/// The user's deadline, or else the default plus the time that the specs grant to a stop and to a start.
+/// The user's deadline, or else the default plus the time that the specs grant to a stop and to a
+/// start.
 fn limit(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
     let spec = &inputs.service.spec;
     if let Some(ms) = spec.update_deadline_ms {
@@ -69,8 +70,8 @@ fn limit(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
     Some(DEFAULT + granted)
 }
 
-/// A new task that the default deadline must not stop. It may be a database that replays its log or migrates its files,
-/// which looks the same from outside as a version that never becomes ready.
+/// A new task that the default deadline must not stop. It may be a database that replays its log or
+/// migrates its files, which looks the same from outside as a version that never becomes ready.
 pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option<&'a Task> {
     let is_starting = |task: &Task| {
         let status = &task.status;

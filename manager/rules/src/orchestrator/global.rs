@@ -7,8 +7,8 @@ use crate::Pass;
 use crate::task::placement_admits;
 use shoal_model::{Node, TaskState};
 
-/// Settles the task of every node, and gives one to each node that fits and has none. Only a canary is limited to
-/// `nodes_max` of them.
+/// Settles the task of every node, and gives one to each node that fits and has none. Only a canary
+/// is limited to `nodes_max` of them.
 pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
     let mut pass = Pass::default();
     let placement = &inputs.service.spec.task.placement;

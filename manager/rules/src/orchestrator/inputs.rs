@@ -27,8 +27,8 @@ pub(crate) struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
-    /// The tasks that the decision is about. The new task of a move is left to the rebalancer until it has passed its
-    /// probation.
+    /// The tasks that the decision is about. The new task of a move is left to the rebalancer until
+    /// it has passed its probation.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &'a Arc<Task>> {
         let all = self.state.tasks_by_service(self.service.id);
         let on_trial = self.state.move_on_trial(self.service).map(|it| it.new);
@@ -66,7 +66,8 @@ pub struct DownNodes<'a> {
     grace: Duration,
     /// From a node being declared down to the certainty that its `stop` tasks are dead.
     fence: Duration,
-    /// Replaces `fence` for a node that signed off, because its lease may have been renewed just before.
+    /// Replaces `fence` for a node that signed off, because its lease may have been renewed just
+    /// before.
     goodbye_fence: Duration,
 }
 
@@ -75,8 +76,8 @@ pub struct DownNodes<'a> {
 pub enum NodePresence {
     /// The node is reachable, or may be again soon, so its reports are believed.
     Present,
-    /// The node is down, but for this long the task is not replaced: the service gives the node more time, or the task
-    /// is fenced and may still be running.
+    /// The node is down, but for this long the task is not replaced: the service gives the node
+    /// more time, or the task is fenced and may still be running.
     Awaited(Duration),
     /// The node is given up, and a replacement for the task may start.
     Lost,
@@ -98,8 +99,8 @@ impl<'a> DownNodes<'a> {
             state,
             down_for,
             grace: own_limit.saturating_sub(down_limit),
-            // The node was last heard at least the down limit before it was declared down. The slowdown may have risen
-            // since, so it does not count.
+            // The node was last heard at least the down limit before it was declared down. The
+            // slowdown may have risen since, so it does not count.
             fence: fence.saturating_sub(down_limit / state.slowdown()),
             goodbye_fence: fence,
         }

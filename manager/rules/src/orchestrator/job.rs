@@ -1,6 +1,8 @@
-//! Jobs: each place runs until one task has completed. A run is a `spec_version`, and the next run ends it at once.
+//! Jobs: each place runs until one task has completed. A run is a `spec_version`, and the next run
+//! ends it at once.
 //!
-//! The completed task stays wanted and keeps its place taken, so neither a new leader nor a short history repeats it.
+//! The completed task stays wanted and keeps its place taken, so neither a new leader nor a short
+//! history repeats it.
 
 use super::inputs::Inputs;
 use super::places::end;

@@ -1,7 +1,8 @@
-//! Makes tasks from services, so that each place of a service (a slot, or a node of a global service) has one task.
+//! Makes tasks from services, so that each place of a service (a slot, or a node of a global
+//! service) has one task.
 //!
-//! The decision has stages: what becomes of a place's tasks (`places`, `restart`), which places there must
-//! be (`replicated`, `global`), and which are out of date (`updater`).
+//! The decision has stages: what becomes of a place's tasks (`places`, `restart`), which places
+//! there must be (`replicated`, `global`), and which are out of date (`updater`).
 
 mod canary;
 mod cron;
@@ -31,8 +32,8 @@ use shoal_store::State;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Decides about one service. `down_for` gives how long each node that is down has been known to be, and
-/// `verdict` what the requests say about its release.
+/// Decides about one service. `down_for` gives how long each node that is down has been known to
+/// be, and `verdict` what the requests say about its release.
 pub fn plan_service(
     state: &State,
     service: &Service,
@@ -61,7 +62,8 @@ pub fn plan_service(
         return Pass { actions: corrections, wake_after: None };
     }
     if let Some(trial) = service.canary() {
-        // The mark of an oversized service would replace the canary's status, and with that promote it.
+        // The mark of an oversized service would replace the canary's status, and with that promote
+        // it.
         let fits = expansion::own_bytes(state, &service.spec).is_ok();
         return if fits { canary::plan(&inputs, trial) } else { Pass::default() };
     }
@@ -80,8 +82,8 @@ pub fn plan_service(
         return Pass { actions: ends, wake_after: None };
     }
     let mut pass = fill();
-    // An update advances only when nothing else needs a change. Otherwise it waits for the next pass, which sees the
-    // decisions above in the store.
+    // An update advances only when nothing else needs a change. Otherwise it waits for the next
+    // pass, which sees the decisions above in the store.
     if pass.actions.is_empty() && service.spec.job.is_none() {
         updater::plan(&inputs, &mut pass);
     }

@@ -28,8 +28,8 @@ impl<'a> TaskFactory<'a> {
         }
     }
 
-    /// The creation of a task in `place`; nothing is left to allocate, so that it is pending at once. `None`: the
-    /// values of its node make its spec too large.
+    /// The creation of a task in `place`; nothing is left to allocate, so that it is pending at
+    /// once. `None`: the values of its node make its spec too large.
     pub(crate) fn create(
         &self,
         place: ReplicaKey,

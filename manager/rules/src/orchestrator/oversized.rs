@@ -1,6 +1,8 @@
-//! Services whose tasks would be too large to make. Validation refuses them, but a global one grows with the cluster.
+//! Services whose tasks would be too large to make. Validation refuses them, but a global one grows
+//! with the cluster.
 //!
-//! Such a service is marked as failed and gets no new task until its spec changes. Its running tasks are left alone.
+//! Such a service is marked as failed and gets no new task until its spec changes. Its running
+//! tasks are left alone.
 
 use super::inputs::{Inputs, ReplicaKey};
 use super::new_task::TaskFactory;
@@ -14,7 +16,8 @@ use shoal_model::{Service, ServiceMode, TaskState, TaskStatus};
 pub(super) fn plan(inputs: &Inputs<'_>) -> Option<Pass> {
     let service = inputs.service;
     let Err(why) = expansion::own_bytes(inputs.state, &service.spec) else {
-        // For other services the updater replaces the mark. It never looks at a job, so a job's mark is cleared here.
+        // For other services the updater replaces the mark. It never looks at a job, so a job's
+        // mark is cleared here.
         let is_marked_job = service.spec.job.is_some() && service.update_status.is_some();
         return is_marked_job.then(|| {
             let cleared = Box::new(Service { update_status: None, ..service.clone() });

@@ -60,7 +60,8 @@ pub(crate) fn is_live(task: &Task) -> bool {
     is_wanted(task) && !task.status.state.is_terminal()
 }
 
-/// Orders the live tasks of a place by how far each has come, and equal ones by age. The best task is the greatest.
+/// Orders the live tasks of a place by how far each has come, and equal ones by age. The best task
+/// is the greatest.
 fn standing(task: &Task) -> (bool, TaskState, Timestamp, TaskId) {
     (is_serving(task), task.status.state, task.meta.created_at, task.id)
 }
@@ -70,7 +71,8 @@ pub(crate) fn is_serving(task: &Task) -> bool {
     is_live(task) && task.status.state == TaskState::Running && task.status.ready
 }
 
-/// The task runs the service's current spec: it was made from that version, or from an equal one before a rollback.
+/// The task runs the service's current spec: it was made from that version, or from an equal one
+/// before a rollback.
 pub fn is_current(state: &State, service: &Service, task: &Task) -> bool {
     task.spec_version >= service.spec_version
         || (has_spec_of(state, service, task)
@@ -101,8 +103,8 @@ fn has_spec_of(state: &State, service: &Service, task: &Task) -> bool {
     }
 }
 
-/// How much longer the task must serve to have proved itself; `None` if it is not known to serve. The record of a
-/// serving task last changed when it began to serve.
+/// How much longer the task must serve to have proved itself; `None` if it is not known to serve.
+/// The record of a serving task last changed when it began to serve.
 pub fn probation_left(
     state: &State,
     service: &Service,
@@ -126,7 +128,8 @@ impl<'a> PlaceTasks<'a> {
         self.tasks.iter().copied().filter(|task| is_live(task))
     }
 
-    /// The task that represents the place: the one that has come furthest, and among equals the newest.
+    /// The task that represents the place: the one that has come furthest, and among equals the
+    /// newest.
     pub(crate) fn best(&self) -> Option<&'a Arc<Task>> {
         self.live().max_by_key(|task| standing(task))
     }
@@ -140,7 +143,8 @@ impl<'a> PlaceTasks<'a> {
         let mut stays = !stranded.is_empty();
         let mut not_before = None;
         for task in self.wanted().filter(|task| task.status.state.is_terminal()) {
-            // The task may have finished while its node was down. Its standby must not do the same work again.
+            // The task may have finished while its node was down. Its standby must not do the same
+            // work again.
             let is_standby = |other: &Task| {
                 other.desired == TaskState::Ready && is_current(inputs.state, inputs.service, task)
             };
@@ -176,8 +180,9 @@ impl<'a> PlaceTasks<'a> {
         }
         self.hand_over(inputs, &stranded, &kept, pass);
         if fences && !stays {
-            // The node may be back at any moment. The next task is made only once the store shows both that this one is
-            // unwanted and that its node is still down, so that the node can't get a lease to start it again.
+            // The node may be back at any moment. The next task is made only once the store shows
+            // both that this one is unwanted and that its node is still down, so that the node
+            // can't get a lease to start it again.
             return Occupancy::Leaving;
         }
         if stays {
@@ -193,8 +198,8 @@ impl<'a> PlaceTasks<'a> {
         }
     }
 
-    /// Replaces `stranded` tasks, but ends them only once another task of the place has a node. If their node returns
-    /// before that, they have never stopped. `others` are the other live tasks.
+    /// Replaces `stranded` tasks, but ends them only once another task of the place has a node. If
+    /// their node returns before that, they have never stopped. `others` are the other live tasks.
     fn hand_over(
         &self,
         inputs: &Inputs<'_>,
@@ -205,7 +210,8 @@ impl<'a> PlaceTasks<'a> {
         let Some(first) = stranded.first() else {
             return;
         };
-        // A standby that its node has rejected already counts too. The restart policy then decides about the next one.
+        // A standby that its node has rejected already counts too. The restart policy then decides
+        // about the next one.
         let is_placed = |task: &Task| {
             task.status.state >= TaskState::Assigned
                 && inputs.down_nodes.of(task) == NodePresence::Present
@@ -213,7 +219,8 @@ impl<'a> PlaceTasks<'a> {
         if self.wanted().any(|task| is_placed(task)) {
             pass.actions.extend(stranded.iter().map(|task| end(task, TaskState::Shutdown)));
         } else if others.is_empty() {
-            // A standby only gets ready. If the node returns and is given the standby too, the two never run together.
+            // A standby only gets ready. If the node returns and is given the standby too, the two
+            // never run together.
             pass.actions
                 .extend(TaskFactory::new(inputs).prepare(ReplicaKey::Slot(first.slot), None));
         }
@@ -264,8 +271,8 @@ impl<'a> PlaceTasks<'a> {
     }
 }
 
-/// Keeps one of the `live` tasks, and during an update also the old one until the new one has proved itself. Returns
-/// the tasks that it ends.
+/// Keeps one of the `live` tasks, and during an update also the old one until the new one has
+/// proved itself. Returns the tasks that it ends.
 fn drop_doubles(inputs: &Inputs<'_>, live: &[&Arc<Task>], pass: &mut Pass) -> Vec<TaskId> {
     let live = || live.iter().copied();
     let Some(best) = live().max_by_key(|task| standing(task)) else {
@@ -280,7 +287,8 @@ fn drop_doubles(inputs: &Inputs<'_>, live: &[&Arc<Task>], pass: &mut Pass) -> Ve
     let left =
         newest.and_then(|task| probation_left(inputs.state, inputs.service, task, inputs.now));
     let keeps_both = left != Some(Duration::ZERO) || inputs.verdict.keeps_old_tasks();
-    // The oldest, because a later one is from an interrupted update and has not proved itself either.
+    // The oldest, because a later one is from an interrupted update and has not proved itself
+    // either.
     let old = live().find(|task| !is_new(task) && is_serving(task)).unwrap_or(best);
     let mut ended = Vec::new();
     for task in live() {

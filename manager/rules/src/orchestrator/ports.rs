@@ -1,4 +1,5 @@
-//! Tasks that wait for the ports of their routes: which ports these are, and for how long the tasks may wait.
+//! Tasks that wait for the ports of their routes: which ports these are, and for how long the tasks
+//! may wait.
 
 use super::places::is_live;
 use crate::Moment;
@@ -8,13 +9,13 @@ use shoal_model::{Service, ServiceSpec, Task, TaskState, TaskStatus};
 use shoal_store::State;
 use std::time::Duration;
 
-/// The time that a program has to open its port, unless the spec has a deadline. It is enough for a slow runtime and a
-/// short migration, and the old task serves meanwhile.
+/// The time that a program has to open its port, unless the spec has a deadline. It is enough for a
+/// slow runtime and a short migration, and the old task serves meanwhile.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(120);
 
-/// Most changes of the routes replace no task, so a task that is not ready may be waiting for a port that no route has any
-/// more. This gives such tasks the present ports. A task that serves is never written, because that would restart its
-/// probation.
+/// Most changes of the routes replace no task, so a task that is not ready may be waiting for a
+/// port that no route has any more. This gives such tasks the present ports. A task that serves is
+/// never written, because that would restart its probation.
 pub(super) fn corrections(state: &State, service: &Service) -> Vec<StoreAction> {
     let ports = route_ports(state, service);
     let tasks = state.tasks_by_service(service.id).filter(|task| {
@@ -43,7 +44,8 @@ pub(super) fn deadline(spec: &ServiceSpec) -> Option<Duration> {
     }
 }
 
-/// For how long only a closed port has kept the task from serving. Its record has not changed since that began.
+/// For how long only a closed port has kept the task from serving. Its record has not changed since
+/// that began.
 pub(super) fn waited(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     let node = state.node(task.node_id?)?;
     let waits = is_live(task) && task.status.awaits_port && !task.status.ready && !node.is_down();

@@ -1,4 +1,5 @@
-//! How far each place of a service is in an update. The updater acts on this, and `svc explain` reports it.
+//! How far each place of a service is in an update. The updater acts on this, and `svc explain`
+//! reports it.
 
 use super::inputs::{ReplicaKey, is_wanted};
 use super::places::{PlaceTasks, is_current, is_live, is_serving, places, probation_left};
@@ -86,8 +87,9 @@ impl<'a> Progress<'a> {
         self.steps.iter().filter(|step| stages.contains(&step.stage))
     }
 
-    /// A crash of the place's new task that its node has repaired, because the monitor window was over. It counts as a
-    /// failure only with the defaults of a route, and only while the service can still go back.
+    /// A crash of the place's new task that its node has repaired, because the monitor window was
+    /// over. It counts as a failure only with the defaults of a route, and only while the service
+    /// can still go back.
     pub(super) fn late_crash(&self, step: &Step<'a>) -> Option<&'a ExitRecord> {
         let status = self.service.update_status.as_ref()?;
         let counts = self.service.has_route_defaults()
@@ -127,8 +129,9 @@ impl<'a> Progress<'a> {
         waiting.filter_map(made_at).filter(|at| batches.contains(at)).count()
     }
 
-    /// The place of the last good task, as long as that task must stay: no new task has outlived its window, and
-    /// another place still can do so or has failed to. Parallelism 0 asks to replace all tasks at once.
+    /// The place of the last good task, as long as that task must stay: no new task has outlived
+    /// its window, and another place still can do so or has failed to. Parallelism 0 asks to
+    /// replace all tasks at once.
     pub(super) fn last_good(&self) -> Option<ReplicaKey> {
         let mut new = self.steps.iter().filter_map(|step| step.new);
         let has_lasted = |task: &Task| self.window_left(task) == Some(Duration::ZERO);
@@ -147,15 +150,16 @@ impl<'a> Progress<'a> {
         self.steps.iter().any(is_trial).then_some(last.place)
     }
 
-    /// The rest of the monitor window, which is longer than the default probation. `None` if the task does not serve.
+    /// The rest of the monitor window, which is longer than the default probation. `None` if the
+    /// task does not serve.
     pub(super) fn window_left(&self, task: &Task) -> Option<Duration> {
         let window_ns = if task.status.has_flapped() { 0 } else { self.service.window_ns() };
         let window = Duration::from_nanos(window_ns);
         self.serves(task).then(|| window.saturating_sub(self.now.age(task.meta.updated_at)))
     }
 
-    /// A volume has one writer at a time, a fenced task never runs beside another, and a job that runs to completion never
-    /// takes over from a running task.
+    /// A volume has one writer at a time, a fenced task never runs beside another, and a job that
+    /// runs to completion never takes over from a running task.
     /// In the host's network the old task would answer the probes of the new one.
     pub(super) fn starts_first(&self, step: &Step<'_>) -> bool {
         let completed = |task: &Task| task.status.state == TaskState::Complete && self.is_own(task);
@@ -255,7 +259,8 @@ impl<'a> Progress<'a> {
         if frees_room { Stage::Cramped } else { Stage::Blocked }
     }
 
-    /// Outside a monitor window a crashing task is restarted by its node and never reported as failed.
+    /// Outside a monitor window a crashing task is restarted by its node and never reported as
+    /// failed.
     fn is_written_off(&self, task: &Task) -> bool {
         self.service.rollout().failure_action == FailureAction::Continue
             && task.status.exits.len() >= ATTEMPTS_PER_PLACE
@@ -301,7 +306,8 @@ impl<'a> Progress<'a> {
     }
 }
 
-/// A task with a published port, a route or a health check is a server, not a job, so even a clean exit is a failure.
+/// A task with a published port, a route or a health check is a server, not a job, so even a clean
+/// exit is a failure.
 fn has_failed(task: &Task) -> bool {
     let is_server = !task.ports.is_empty() || task.routed || task.spec.has_health_check();
     ended_badly(task) || (is_server && task.status.state == TaskState::Complete)

@@ -45,8 +45,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, replicas: u64) -> Pass {
     pass
 }
 
-/// Takes `surplus` slots away: first those that are not serving, then from the nodes with most of them, then the
-/// highest.
+/// Takes `surplus` slots away: first those that are not serving, then from the nodes with most of
+/// them, then the highest.
 fn shrink(
     inputs: &Inputs<'_>,
     taken: &BTreeMap<u64, &PlaceTasks<'_>>,
@@ -89,7 +89,8 @@ struct VacantSlots {
     closing: BTreeSet<u64>,
 }
 
-/// Fills `missing` slots: those that lost their task first, for their volumes; then the lowest free numbers.
+/// Fills `missing` slots: those that lost their task first, for their volumes; then the lowest free
+/// numbers.
 fn fill(
     inputs: &Inputs<'_>,
     taken: &BTreeMap<u64, &PlaceTasks<'_>>,

@@ -1,8 +1,8 @@
 //! Whether a task that has ended gets a successor, and when.
 //!
-//! A crashed container is restarted by its own node. A task reports an end only when that has failed: its node has used
-//! up the allowed restarts, or could never start it. This module decides whether another task, perhaps on another node,
-//! is worth trying.
+//! A crashed container is restarted by its own node. A task reports an end only when that has
+//! failed: its node has used up the allowed restarts, or could never start it. This module decides
+//! whether another task, perhaps on another node, is worth trying.
 
 use super::inputs::{Inputs, is_wanted};
 use shoal_model::spec::RestartCondition;
@@ -25,7 +25,8 @@ pub(crate) enum RestartDecision {
     Replace(Option<Timestamp>),
 }
 
-/// Decides about `task`, which ended without being asked to. `place` holds the tasks of its place, oldest first.
+/// Decides about `task`, which ended without being asked to. `place` holds the tasks of its place,
+/// oldest first.
 pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> RestartDecision {
     let policy = &task.spec.restart;
     let again = match (task.status.state, policy.condition) {
@@ -43,7 +44,8 @@ pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> R
     RestartDecision::Replace((!wait.is_zero()).then(|| inputs.now.wall.plus(wait)))
 }
 
-/// The explicit number of attempts within the window is used up, counting local repairs and replacements.
+/// The explicit number of attempts within the window is used up, counting local repairs and
+/// replacements.
 fn is_spent(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> bool {
     let policy = &task.spec.restart;
     let Some(max_attempts) = policy.attempts_max() else {
@@ -58,8 +60,8 @@ fn is_spent(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> bool {
     attempts >= max_attempts
 }
 
-/// Doubles with each task of the place and version that ended badly in a row; a first failure is retried at once, a
-/// first rejection after a moment, since nothing will have changed.
+/// Doubles with each task of the place and version that ended badly in a row; a first failure is
+/// retried at once, a first rejection after a moment, since nothing will have changed.
 fn back_off(place: &[&Arc<Task>], task: &Task) -> Duration {
     if !ended_badly(task) {
         return Duration::ZERO;

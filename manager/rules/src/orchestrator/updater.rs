@@ -1,10 +1,12 @@
 //! Rolls out a changed spec: replaces the tasks of older versions, a few places at a time.
 //!
-//! A successor is first prepared beside the old task: it gets a node and its image. Stop-first then stops the old task,
-//! and start-first starts the new one. In either order the old task stops first if the successor needs its room. The
-//! place counts against the parallelism until the new task has passed its health check or its probation.
+//! A successor is first prepared beside the old task: it gets a node and its image. Stop-first then
+//! stops the old task, and start-first starts the new one. In either order the old task stops first
+//! if the successor needs its room. The place counts against the parallelism until the new task has
+//! passed its health check or its probation.
 //!
-//! While a [verdict](crate::judge) on the requests is pending, both versions serve and the update takes no step.
+//! While a [verdict](crate::judge) on the requests is pending, both versions serve and the update
+//! takes no step.
 
 use super::deadline;
 use super::inputs::{Inputs, is_wanted};
@@ -23,8 +25,8 @@ use shoal_model::survey::Score;
 use shoal_model::{Service, ServiceSpec, Task, TaskState};
 use std::time::Duration;
 
-/// The most blocked places that an update skips. If more are blocked, the spec is the likely cause, and further
-/// successors would only load the scheduler.
+/// The most blocked places that an update skips. If more are blocked, the spec is the likely cause,
+/// and further successors would only load the scheduler.
 const BLOCKED_SKIPPED_MAX: usize = 32;
 
 /// Stages that count against the parallelism.
@@ -72,7 +74,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
             pass.actions.extend(waiting.map(|task| end(task, TaskState::Shutdown)));
         }
         Some(_) | None => {
-            // These places were on unreachable nodes when the update ended. They get its parallelism and its checks.
+            // These places were on unreachable nodes when the update ended. They get its
+            // parallelism and its checks.
             let is_due = |step: &Step<'_>| {
                 !step.old.is_empty()
                     && (step.new.is_none()
@@ -125,7 +128,8 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     };
     let mut room = at_once.saturating_sub(progress.at(&IN_FLIGHT).count());
     if config.delay_ns > 0 {
-        // The places of a batch are not ready at the same moment. The delay holds back only the next batch.
+        // The places of a batch are not ready at the same moment. The delay holds back only the
+        // next batch.
         let in_batch = progress.begun() % at_once;
         room = room.min(at_once - in_batch);
         if let Some(wait) = delay_left(inputs, progress) {
@@ -136,7 +140,8 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     let last_good = progress.last_good();
     let queued = progress.at(&QUEUED).filter(|step| Some(step.place) != last_good).count()
         + progress.at(&[Stage::Blocked]).skip(BLOCKED_SKIPPED_MAX).count();
-    // Stop-first pulls the images of the next batch early. With start-first that would take this batch's spare room.
+    // Stop-first pulls the images of the next batch early. With start-first that would take this
+    // batch's spare room.
     let batch = if inputs.service.starts_first() { room } else { at_once };
     let mut ahead = batch.saturating_sub(queued);
     room = switch_over(progress, room, pass);
@@ -201,7 +206,8 @@ fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> 
     let delay = Duration::from_nanos(inputs.service.rollout().delay_ns);
     let started = progress.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]);
     let started = started.filter_map(|step| {
-        // A rollback keeps the tasks that the update had not reached. They are no batch that it has to wait for.
+        // A rollback keeps the tasks that the update had not reached. They are no batch that it has
+        // to wait for.
         let new = step.new.filter(|task| task.spec_version >= inputs.service.spec_version)?;
         Some(since_takeover(step, new, inputs.now))
     });
@@ -212,8 +218,8 @@ fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> 
 
 /// How long ago `new` began to serve in its place.
 ///
-/// The record of a task that crashes or flaps changes each time. That must neither restart the delay nor end it, so for such a
-/// task the end of its predecessor counts.
+/// The record of a task that crashes or flaps changes each time. That must neither restart the
+/// delay nor end it, so for such a task the end of its predecessor counts.
 fn since_takeover(step: &Step<'_>, new: &Task, now: Moment) -> Duration {
     if new.status.restarts == 0 && !new.status.has_flapped() {
         return now.age(new.meta.updated_at);
@@ -222,7 +228,8 @@ fn since_takeover(step: &Step<'_>, new: &Task, now: Moment) -> Duration {
     replaced.map(|task| now.age(task.meta.updated_at)).fold(now.age(new.meta.created_at), Ord::min)
 }
 
-/// Fails an update whose deadline has passed, or pauses it for as long as a task with data is still starting.
+/// Fails an update whose deadline has passed, or pauses it for as long as a task with data is still
+/// starting.
 fn miss_deadline(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
@@ -239,7 +246,8 @@ fn miss_deadline(
     vec![paused(inputs.service, &UpdateStatus { awaits_start: true, ..status.clone() }, &why)]
 }
 
-/// Ends the pause for a slow start. The update keeps its starting time, so that a failure of that task counts.
+/// Ends the pause for a slow start. The update keeps its starting time, so that a failure of that
+/// task counts.
 fn after_slow_start(status: &UpdateStatus) -> UpdateStatus {
     if status.state.is_rollback() {
         UpdateStatus::rolling_back(status.started_at, "rollback resumed".to_owned())
@@ -248,7 +256,8 @@ fn after_slow_start(status: &UpdateStatus) -> UpdateStatus {
     }
 }
 
-/// Every place has had its turn, except perhaps that of the last good task, which a failing version does not get.
+/// Every place has had its turn, except perhaps that of the last good task, which a failing version
+/// does not get.
 fn is_exhausted(progress: &Progress<'_>) -> bool {
     let only_failures = progress.at(&[Stage::Failed]).next().is_some()
         && !progress.at(&[Stage::Done]).any(|step| step.new.is_some_and(is_live));
@@ -259,7 +268,8 @@ fn is_exhausted(progress: &Progress<'_>) -> bool {
     })
 }
 
-/// Ends the update once the monitor windows are over. They are measured by the managers' clock: a node's may differ.
+/// Ends the update once the monitor windows are over. They are measured by the managers' clock: a
+/// node's may differ.
 fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
     let now = inputs.now;
     let done = progress.at(&[Stage::Done]).filter_map(|step| step.new);

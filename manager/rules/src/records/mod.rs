@@ -1,10 +1,12 @@
-//! The DNS records of the routes' names. The manager's `entrance::records` asks the provider, and these functions decide.
+//! The DNS records of the routes' names. The manager's `entrance::records` asks the provider, and
+//! these functions decide.
 //!
 //! * `target` says which addresses the names should have.
 //! * `names` keeps one object for each name, and says when it needs work.
 //! * `plan` turns what a name has and should have into edits.
 //! * `requests` checks what users ask for, and `report` tells them how the names stand.
-//! * `waits` holds back a node that leaves, and the order of a certificate, until the records are right.
+//! * `waits` holds back a node that leaves, and the order of a certificate, until the records are
+//!   right.
 
 mod names;
 mod plan;

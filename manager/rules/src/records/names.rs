@@ -32,8 +32,9 @@ pub fn hosts(state: &State) -> Hosts {
     hosts
 }
 
-/// A record at `a.b.example.com` makes `b.example.com` exist, and DNS applies no wildcard to a name that exists. If a
-/// route for `*.example.com` serves that name, it therefore needs records of its own.
+/// A record at `a.b.example.com` makes `b.example.com` exist, and DNS applies no wildcard to a name
+/// that exists. If a route for `*.example.com` serves that name, it therefore needs records of its
+/// own.
 fn shadowed(names: &BTreeSet<String>) -> Vec<String> {
     let is_covered = |name: &&str| {
         name.split_once('.').is_some_and(|(_, parent)| names.contains(&format!("*.{parent}")))
@@ -46,8 +47,8 @@ pub(super) fn ancestors(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices('.').map(move |(at, _)| &name[at + 1..])
 }
 
-/// The writes that bring the objects in line with `hosts`. An object that claims addresses goes only if the user has
-/// taken its name over.
+/// The writes that bring the objects in line with `hosts`. An object that claims addresses goes
+/// only if the user has taken its name over.
 pub fn align(
     state: &State,
     settings: &RecordSettings,
@@ -85,13 +86,14 @@ pub fn align(
 
 /// The writes after which the cluster owns no record.
 ///
-/// A restored cluster may be a copy whose original still serves. It must neither take the original's visitors, nor
-/// remove its records, until the user adopts them.
+/// A restored cluster may be a copy whose original still serves. It must neither take the
+/// original's visitors, nor remove its records, until the user adopts them.
 pub fn forget_all(state: &State) -> impl Iterator<Item = StoreAction> {
     state.dns_names().map(|stored| removal(stored))
 }
 
-/// How long until the provider has to be asked about this name. `None` while its records are as they should be.
+/// How long until the provider has to be asked about this name. `None` while its records are as
+/// they should be.
 pub fn due_in(
     name: &DnsName,
     settings: &RecordSettings,

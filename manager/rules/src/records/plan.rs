@@ -1,7 +1,8 @@
 //! The edits that bring one name's records in line, and what is stored before and after them.
 //!
-//! The leader stores [`Plan::announce`], has the provider make the edits, and stores [`Plan::conclude`]. It may die
-//! anywhere in between: the next plan then finds every record of the cluster among the claimed ones.
+//! The leader stores [`Plan::announce`], has the provider make the edits, and stores
+//! [`Plan::conclude`]. It may die anywhere in between: the next plan then finds every record of the
+//! cluster among the claimed ones.
 
 use super::names::ancestors;
 use shoal_model::Timestamp;
@@ -14,7 +15,8 @@ use std::time::Duration;
 
 const FOREIGN_ADDRESSES_MAX: usize = 4;
 const NAME_CHARS_MAX: usize = 253;
-/// How long an expired entry of [`DnsName::cached_until`] is kept. It covers the time that a change needs to spread.
+/// How long an expired entry of [`DnsName::cached_until`] is kept. It covers the time that a change
+/// needs to spread.
 const CACHED_MEMORY: Duration = Duration::from_secs(60);
 
 /// What the provider has for a name.
@@ -34,7 +36,8 @@ pub struct Goal {
     pub ttl: Duration,
     /// All addresses of the cluster.
     pub own: BTreeSet<IpAddr>,
-    /// The wildcard, if one was found, sends its visitors to this cluster, so that records of the name move nobody.
+    /// The wildcard, if one was found, sends its visitors to this cluster, so that records of the
+    /// name move nobody.
     pub wildcard_leads_here: bool,
 }
 
@@ -80,7 +83,8 @@ pub fn plan(name: &DnsName, goal: &Goal, found: &Found) -> Plan {
     let published = &wanted(goal, &present) - &addresses_of(&foreign);
     let inherited = found.wildcard.iter().flat_map(|(_, records)| records);
     let is_proxied = found.records.iter().chain(inherited).any(|record| record.is_proxied);
-    // All records of a type have one life, so beside foreign ones it is not the cluster's to correct.
+    // All records of a type have one life, so beside foreign ones it is not the cluster's to
+    // correct.
     let corrects_ttl = can_publish && foreign.is_empty() && !is_proxied;
     let is_kept = |record: &&Record| address_of(record).is_some_and(|at| published.contains(&at));
     let is_right = |record: &&Record| is_kept(record) && (!corrects_ttl || record.ttl == goal.ttl);
@@ -88,7 +92,8 @@ pub fn plan(name: &DnsName, goal: &Goal, found: &Found) -> Plan {
     let missing = &published - &addresses_of(&right);
     let record_of =
         |address| Record { data: RecordData::Address(address), ttl: goal.ttl, is_proxied };
-    // A claim on one of the cluster's addresses is kept, because a request that has timed out may still add it.
+    // A claim on one of the cluster's addresses is kept, because a request that has timed out may
+    // still add it.
     let lasting = if target.is_some() { &name.claimed & &goal.own } else { BTreeSet::new() };
     let claimed_after = &lasting | &published;
     Plan {
@@ -113,7 +118,8 @@ fn wanted(goal: &Goal, present: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
     present.iter().filter(stays).chain(&target.addresses).copied().collect()
 }
 
-/// How long resolvers may keep the addresses that have `vanished` already, and the records that are `replaced` now.
+/// How long resolvers may keep the addresses that have `vanished` already, and the records that are
+/// `replaced` now.
 fn lives(
     vanished: &BTreeSet<IpAddr>,
     replaced: &[&Record],

@@ -52,7 +52,8 @@ pub(crate) fn change(
     Ok(())
 }
 
-/// Refuses the removal of a floating address to which records lead, or to which resolvers may still lead.
+/// Refuses the removal of a floating address to which records lead, or to which resolvers may still
+/// lead.
 pub fn check_unnamed(state: &State, address: IpAddr, now: Timestamp) -> Result<(), Failure> {
     if settings(state).is_none() {
         return Ok(());

@@ -21,8 +21,8 @@ pub fn target(state: &State) -> Target {
     target_of(entrance, is_named)
 }
 
-/// A floating address moves faster than records expire, so it takes the place of the nodes' addresses of its family.
-/// `is_named` says whether records have an address already.
+/// A floating address moves faster than records expire, so it takes the place of the nodes'
+/// addresses of its family. `is_named` says whether records have an address already.
 fn target_of(entrance: &Entrance, is_named: impl Fn(IpAddr) -> bool) -> Target {
     let mut target = target_of_nodes(entrance);
     let floating = entrance.floating.iter().filter(|(address, floating)| {
@@ -40,7 +40,8 @@ fn target_of(entrance: &Entrance, is_named: impl Fn(IpAddr) -> bool) -> Target {
     target
 }
 
-/// An address that is on its way to another node stays in the records. One that is stuck yields to the nodes' own.
+/// An address that is on its way to another node stays in the records. One that is stuck yields to
+/// the nodes' own.
 fn is_reliable(entrance: &Entrance, floating: &FloatingAddress) -> bool {
     let holder = floating.holder.and_then(|id| entrance.members.get(&id));
     let has_failed = holder.is_some_and(|member| member.standing == NodeStanding::Failed);
@@ -57,9 +58,10 @@ fn is_behind_nat(entrance: &Entrance, address: IpAddr) -> bool {
     is_private(&address) && !entrance.addresses.values().flatten().all(is_private)
 }
 
-/// Each family has the fittest nodes with such an address. The two differ when none of them is left. Many visitors have
-/// only IPv4, and would remember a missing `A` record long after its node is back, so those records stay. A dead `AAAA`
-/// record would make visitors wait who could have used IPv4, so it goes.
+/// Each family has the fittest nodes with such an address. The two differ when none of them is
+/// left. Many visitors have only IPv4, and would remember a missing `A` record long after its node
+/// is back, so those records stay. A dead `AAAA` record would make visitors wait who could have
+/// used IPv4, so it goes.
 fn target_of_nodes(entrance: &Entrance) -> Target {
     let ipv4_of = |id: NodeId| entrance.addresses_of(id).find(IpAddr::is_ipv4);
     let ipv6_of = |id: NodeId| entrance.addresses_of(id).find(IpAddr::is_ipv6);

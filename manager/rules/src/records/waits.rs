@@ -11,7 +11,8 @@ use std::time::Duration;
 const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
 /// A node that leaves allows at most this long for a change to reach all of the zone's servers.
 const SPREAD_MAX: Duration = Duration::from_secs(10);
-/// An order waits at most this long for the first records of its name, which the user may have put elsewhere.
+/// An order waits at most this long for the first records of its name, which the user may have put
+/// elsewhere.
 const ORDER_WAIT_MAX: Duration = Duration::from_secs(600);
 /// The same while the provider fails, when nothing is known of the name.
 const ORDER_WAIT_UNKNOWN_MAX: Duration = Duration::from_secs(60);
@@ -41,7 +42,8 @@ pub(crate) fn sends_visitors_to(state: &State, node_id: NodeId, now: Timestamp) 
 
 /// How long the order of a certificate should wait before it looks again.
 ///
-/// A look at a name that has no records yet costs a validation, and resolvers remember the answer for up to hours.
+/// A look at a name that has no records yet costs a validation, and resolvers remember the answer
+/// for up to hours.
 pub fn order_wait(state: &State, host: &str, now: Timestamp) -> Duration {
     let dns = state.issuers().and_then(|issuers| issuers.settings.dns.as_ref());
     let is_proved_by_http = !host.starts_with("*.") && dns.is_some_and(|dns| !dns.is_for_all);

@@ -27,7 +27,8 @@ pub fn check_senders(
     Ok(())
 }
 
-/// Refuses requests and settings that some node does not support. The leader may be that node, and could not read the request.
+/// Refuses requests and settings that some node does not support. The leader may be that node, and
+/// could not read the request.
 pub fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcError> {
     let agreed = state.feature_level();
     if agreed.max(managers_level(state, request)) < request.feature_level() {
@@ -41,8 +42,8 @@ pub fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcErr
     Ok(())
 }
 
-/// A restore stores nothing new, so it needs only a leader that can read it. It must not wait for the upgrade of a
-/// node that is lost. For other requests this is zero.
+/// A restore stores nothing new, so it needs only a leader that can read it. It must not wait for
+/// the upgrade of a node that is lost. For other requests this is zero.
 fn managers_level(state: &State, request: &ControlRequest) -> u32 {
     if !matches!(request, ControlRequest::RestoreVolumes(_)) {
         return 0;

@@ -22,7 +22,8 @@ pub fn renewal(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreAct
         )));
     }
     certificate.issued.iter_mut().for_each(|issued| issued.renew_at = now);
-    // An order that fails at the authority is given up, unless its record has to be removed from DNS.
+    // An order that fails at the authority is given up, unless its record has to be removed from
+    // DNS.
     let is_failing = certificate.trouble.take().is_some_and(|old| old.retry_at.is_some());
     certificate
         .order

@@ -20,8 +20,8 @@ pub fn updated(
     // Only a cluster that has read labels since 0.1.0 is unreviewed, and none returns to that.
     request.spec.traefik.is_reviewed |= stored.spec.traefik.is_reviewed
         || (request.spec.traefik_labels && !stored.spec.traefik_labels);
-    // An earlier attempt may have made the change. Generating another token or key does no harm to a caller that
-    // wants a new one.
+    // An earlier attempt may have made the change. Generating another token or key does no harm to
+    // a caller that wants a new one.
     let has_effect = repeated && *request.spec == stored.spec;
     let is_current =
         [Some(stored.meta.version), stored.version_before_key].contains(&Some(request.version));
@@ -105,7 +105,8 @@ fn change_unlock_key(
     Ok(())
 }
 
-/// A root without a key needs a service. During a rotation the user's list may name only those of the next root.
+/// A root without a key needs a service. During a rotation the user's list may name only those of
+/// the next root.
 fn keep_signers(stored: &Cluster, cluster: &mut Cluster) -> Result<(), Failure> {
     let lacks = |cluster: &Cluster, root: &RootCa| {
         !root.has_key() && cluster.external_cas_of(root).next().is_none()

@@ -41,7 +41,8 @@ pub fn due_proofs<'a>(
     Ok(due)
 }
 
-/// The specs that the request brings into the store. A rollback returns to those that were admitted before.
+/// The specs that the request brings into the store. A rollback returns to those that were admitted
+/// before.
 fn new_specs(request: &ControlRequest) -> Vec<&ServiceSpec> {
     fn of_items(items: &[Item]) -> Vec<&ServiceSpec> {
         let specs = items.iter().filter_map(|item| match &item.content {

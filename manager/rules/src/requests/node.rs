@@ -88,8 +88,8 @@ fn note_role(
         NodeRole::Manager => cluster.former_managers.retain(|former| former.node_id != node.id),
         NodeRole::Worker => {
             cluster.note_demotion(node.id, node.display_name());
-            // The node could read the managers' join token, so the token is replaced. For a member of Raft, the role
-            // manager does this once the node has left Raft.
+            // The node could read the managers' join token, so the token is replaced. For a member
+            // of Raft, the role manager does this once the node has left Raft.
             if node.manager.is_none() {
                 cluster.manager_secret.secret = ids.secret();
             }
@@ -113,7 +113,8 @@ fn wanted_managers(state: &State) -> usize {
     state.nodes().filter(|node| node.spec.role == NodeRole::Manager).count()
 }
 
-/// Gives up every task of a node whose fate will not be known: it is replaced, and its resources are freed.
+/// Gives up every task of a node whose fate will not be known: it is replaced, and its resources
+/// are freed.
 pub fn orphan_tasks(
     state: &State,
     node_id: NodeId,

@@ -28,7 +28,8 @@ pub fn chosen(state: &State, named: &[ServiceId]) -> Result<Vec<ServiceId>, Fail
 }
 
 /// Asks the loop to level these services.
-/// A service that is being levelled already keeps its request, so that a repeated one changes nothing.
+/// A service that is being levelled already keeps its request, so that a repeated one changes
+/// nothing.
 pub fn requests(state: &State, ids: &[ServiceId], now: Timestamp) -> Vec<StoreAction> {
     let services = ids.iter().filter_map(|id| live_service(state, *id).ok());
     let requested = services.filter(|it| it.rebalance.requested_at.is_none()).map(|service| {

@@ -14,7 +14,8 @@ use shoal_model::{DeploymentId, Meta, Timestamp};
 use shoal_store::State;
 use std::time::Duration;
 
-/// Parts that were never committed, and a stack whose objects are all gone, are deleted after this long.
+/// Parts that were never committed, and a stack whose objects are all gone, are deleted after this
+/// long.
 pub const EXPIRY: Duration = Duration::from_secs(600);
 
 /// Bounds on the parts of all stacks together that are not committed.
@@ -88,8 +89,9 @@ pub fn removal(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentId
     (Vec::from_iter(removal), Vec::from_iter(ids))
 }
 
-/// The write that keeps a deployer from exchanging staged parts between the check of a version and its commit. Each of
-/// its entries that follows `staged` parts also writes the first of them, so of two such entries the later one is stale.
+/// The write that keeps a deployer from exchanging staged parts between the check of a version and
+/// its commit. Each of its entries that follows `staged` parts also writes the first of them, so of
+/// two such entries the later one is stale.
 pub fn seal(
     is_confined: bool,
     state: &State,

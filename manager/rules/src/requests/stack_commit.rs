@@ -24,8 +24,8 @@ use std::sync::Arc;
 const SERVICES_MAX: usize = 1_000;
 const ITEMS_MAX: usize = 20_000;
 
-/// Earlier versions that a stack keeps. Together they have at most [`STACK_BYTES_MAX`], and the last completed one
-/// always stays.
+/// Earlier versions that a stack keeps. Together they have at most [`STACK_BYTES_MAX`], and the
+/// last completed one always stays.
 const EARLIER_VERSIONS_MAX: usize = 10;
 
 /// Maximum number of errors that one refusal lists.
@@ -44,7 +44,8 @@ pub trait TrialStore {
     fn watch(&mut self, id: ServiceId);
 }
 
-/// The stack once the version counts. `request` has its id, its options, and the deployment that it follows.
+/// The stack once the version counts. `request` has its id, its options, and the deployment that it
+/// follows.
 ///
 /// # Errors
 /// Another deployment was committed since the caller read the stack.
@@ -78,8 +79,8 @@ pub fn next_stack(
         release: release(before, request),
     };
     let mut earlier = before.map(|stack| stack.earlier.clone()).unwrap_or_default();
-    // A version that has completed stays a target for rollbacks, also if deploying it again does not complete. So its
-    // completed record is kept among the earlier ones, under the same number.
+    // A version that has completed stays a target for rollbacks, also if deploying it again does
+    // not complete. So its completed record is kept among the earlier ones, under the same number.
     let last = before.map(|stack| {
         let completed = earlier.pop_if(|it| it.number == stack.current.number);
         let is_needed = stack.current.state != DeploymentState::Completed;
@@ -127,8 +128,9 @@ fn release(before: Option<&Stack>, request: &DeployStack) -> Release {
     restored.map_or(&request.release, |version| &version.release).bounded()
 }
 
-/// Whether the same content has another effect than it had as `old`, and so needs a version of its own. A deployment hands
-/// out the data of a secret that an update has failed with, and a rollback does not.
+/// Whether the same content has another effect than it had as `old`, and so needs a version of its
+/// own. A deployment hands out the data of a secret that an update has failed with, and a rollback
+/// does not.
 fn acts_otherwise(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool {
     let lacks_data = |service: &Service| {
         let mut secrets = service.spec.task.container.secrets.iter();
@@ -207,7 +209,8 @@ fn left_out(state: &State, steps: &Steps<'_>) -> Vec<ServiceId> {
     own.filter(|service| !kept.contains(&service.spec.name)).map(|service| service.id).collect()
 }
 
-/// Whether the new version declares the same as `old`, so that the history needs no second copy of it.
+/// Whether the new version declares the same as `old`, so that the history needs no second copy of
+/// it.
 fn has_content_of(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool {
     let as_stored = |item: &Item| {
         let mut item = item.clone();
@@ -308,9 +311,9 @@ pub fn trial(
     Ok(outcome)
 }
 
-/// Refuses a spec that takes over the volume of a service which the version leaves out and does not prune. That is what a
-/// renamed service looks like, and both would run on the same files. A path of the host is often no data, so it gets a
-/// warning.
+/// Refuses a spec that takes over the volume of a service which the version leaves out and does not
+/// prune. That is what a renamed service looks like, and both would run on the same files. A path
+/// of the host is often no data, so it gets a warning.
 fn check_renaming(
     state: &State,
     left_out: &[ServiceId],
@@ -335,7 +338,8 @@ fn check_renaming(
     Ok(warnings)
 }
 
-/// The loop relies on this: names are unique, dependencies form no cycle, and all objects carry the stack's label.
+/// The loop relies on this: names are unique, dependencies form no cycle, and all objects carry the
+/// stack's label.
 fn check_shape(steps: &Steps<'_>, version: &StackVersion) -> Result<(), Failure> {
     if version.bytes > STACK_BYTES_MAX
         || steps.items.len() > ITEMS_MAX

@@ -127,8 +127,8 @@ pub fn volume_to_change<'a>(
     }
 }
 
-/// Asks for the backup of the volume's whole group. A backup that is running gives way: it may be stuck, and it would
-/// lack what was written since its start.
+/// Asks for the backup of the volume's whole group. A backup that is running gives way: it may be
+/// stuck, and it would lack what was written since its start.
 pub fn backup(
     state: &State,
     request: &BackUpVolume,
@@ -159,7 +159,8 @@ pub fn backup(
     Ok(wanted.collect())
 }
 
-/// The actions that give up the volume's check, and its backup together with those that were begun with it.
+/// The actions that give up the volume's check, and its backup together with those that were begun
+/// with it.
 pub(crate) fn backup_cancellation(
     state: &State,
     volume: &Volume,

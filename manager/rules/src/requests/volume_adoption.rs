@@ -46,7 +46,8 @@ enum AdoptionError {
     Node(#[from] UnfitNode),
 }
 
-/// The actions that begin the adoption, also for the volumes that a task mounts together with this one.
+/// The actions that begin the adoption, also for the volumes that a task mounts together with this
+/// one.
 pub fn adoption(
     state: &State,
     request: &AdoptVolume,
@@ -106,8 +107,8 @@ pub fn adoption(
     begun.collect()
 }
 
-/// The node that has the data. Data under the volume's own name is looked for only on the holder: another node's word
-/// that it has newer data must never be taken by default.
+/// The node that has the data. Data under the volume's own name is looked for only on the holder:
+/// another node's word that it has newer data must never be taken by default.
 fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, AdoptionError> {
     let volume = state.volume(request.volume_id);
     let mut candidates = BTreeSet::from_iter(request.node_id);
@@ -142,7 +143,8 @@ fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, 
     Ok(node)
 }
 
-/// The volume stays closed until the data is in place, so no task starts with an empty one meanwhile.
+/// The volume stays closed until the data is in place, so no task starts with an empty one
+/// meanwhile.
 fn creation(
     state: &State,
     request: &AdoptVolume,
@@ -163,7 +165,8 @@ fn creation(
     Ok(StoreAction::Create(Object::Volume(Box::new(volume))))
 }
 
-/// The data of `mate` on the node that belongs with the `adopted` data. `None`: the mate is right as it is.
+/// The data of `mate` on the node that belongs with the `adopted` data. `None`: the mate is right
+/// as it is.
 fn data_beside(
     state: &State,
     (volume, adopted): (&Volume, &LocalData),
@@ -190,7 +193,8 @@ fn data_beside(
     }
 }
 
-/// The name under which the node has set the data of `mate` aside in the same operation as the `adopted` data.
+/// The name under which the node has set the data of `mate` aside in the same operation as the
+/// `adopted` data.
 fn set_aside_with(
     volume: &Volume,
     adopted: &LocalData,
@@ -205,7 +209,8 @@ fn set_aside_with(
 }
 
 /// Takes the word of the user that a node is off.
-/// As with `--node-is-off`, silence is enough. After a recovery, a silent node takes half a minute to count as down.
+/// As with `--node-is-off`, silence is enough. After a recovery, a silent node takes half a minute
+/// to count as down.
 pub fn declaration(state: &State, id: NodeId) -> Result<Vec<StoreAction>, Failure> {
     let mut node = Node::clone(state.node(id).ok_or_else(|| Failure::not_found("node", id))?);
     if state.ready_node(id).is_some() {

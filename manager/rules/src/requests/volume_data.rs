@@ -66,7 +66,8 @@ pub(crate) enum ReplaceError {
     NoNode { reasons: String },
 }
 
-/// The actions that begin the operation. `is_missing`: the holder says that it does not have the data.
+/// The actions that begin the operation. `is_missing`: the holder says that it does not have the
+/// data.
 pub fn replacement(
     state: &State,
     request: &ReplaceVolumeData,
@@ -164,7 +165,8 @@ pub(super) fn check_stamps(
     Err(ReplaceError::NewerData { reason: warning.reason, fix: warning.fix, or })
 }
 
-/// Checks that an operation can begin on the volume. A switch can't be taken back, so one that never ends must give way.
+/// Checks that an operation can begin on the volume. A switch can't be taken back, so one that
+/// never ends must give way.
 pub(super) fn check_free(state: &State, volume: &Volume) -> Result<(), Failure> {
     let is_stuck = volume.status.problem.is_some() || state.ready_node(volume.node_id).is_none();
     let has_switched = volume
@@ -231,8 +233,8 @@ pub(super) fn check_holder(
     Ok(true)
 }
 
-/// A move needs a node on which the tasks can start. The others only prefer one: they are the way out of a disaster, in
-/// which labels may be missing and nodes paused.
+/// A move needs a node on which the tasks can start. The others only prefer one: they are the way
+/// out of a disaster, in which labels may be missing and nodes paused.
 fn choose_target(
     state: &State,
     volume: &Volume,

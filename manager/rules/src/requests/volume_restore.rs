@@ -51,7 +51,8 @@ pub fn check(state: &State, request: &RestoreVolumes) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The volumes that the request is about, or else the lists that their plans need. Nothing begins before all lists are there.
+/// The volumes that the request is about, or else the lists that their plans need. Nothing begins
+/// before all lists are there.
 pub fn wanted(planner: Planner<'_>) -> Result<Result<Vec<NamedVolume>, Vec<ListKey>>, Failure> {
     let Planner { state, request, .. } = planner;
     let members = match &request.goal {
@@ -165,7 +166,8 @@ fn attempt(
     Ok((actions, Outcome { decisions, notes: plan.notes }))
 }
 
-/// The outcome for a volume that needs no plan: an earlier attempt has begun its restore, or [`Goal::All`] leaves it alone.
+/// The outcome for a volume that needs no plan: an earlier attempt has begun its restore, or
+/// [`Goal::All`] leaves it alone.
 fn settled(state: &State, request: &RestoreVolumes, target: Member<'_>) -> Option<Outcome> {
     let begun = |volume: &Volume, id| Decision::Begun {
         volume: volume.name.clone(),
@@ -199,7 +201,8 @@ fn settled(state: &State, request: &RestoreVolumes, target: Member<'_>) -> Optio
     (!target.is_lost(state)).then(|| Outcome { decisions: Vec::new(), notes: vec![note] })
 }
 
-/// The ids of the operation and of the volume. They follow from the request, so that it can be repeated.
+/// The ids of the operation and of the volume. They follow from the request, so that it can be
+/// repeated.
 fn ids(request: &RestoreVolumes, plan: &Plan<'_>, part: &Part<'_>) -> (OperationId, VolumeId) {
     let name = part.member.name;
     let is_asked_for = request.goal != Goal::All

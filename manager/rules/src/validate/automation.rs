@@ -5,7 +5,8 @@ use shoal_model::automation::Autoscale;
 use shoal_model::reference::Reference;
 use shoal_model::{ServiceMode, ServiceSpec};
 
-/// A task can't use more than its limit, so above this target its use could never exceed the tolerance.
+/// A task can't use more than its limit, so above this target its use could never exceed the
+/// tolerance.
 const TARGET_PERCENT_MAX: u8 = 90;
 const WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 

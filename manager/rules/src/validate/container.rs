@@ -89,7 +89,8 @@ fn env(env: &[String]) -> Result<(), Invalid> {
 }
 
 fn hostname(name: &str) -> Result<(), Invalid> {
-    // As in Docker, it need not be a DNS name. It is written into /etc/hosts, where a space would end it.
+    // As in Docker, it need not be a DNS name. It is written into /etc/hosts, where a space would
+    // end it.
     let well_formed = !name.contains(|it: char| it.is_whitespace() || it.is_control());
     ensure(well_formed && name.len() <= HOSTNAME_CHARS_MAX, &field("Hostname"), || {
         format!(
@@ -102,7 +103,8 @@ fn hostname(name: &str) -> Result<(), Invalid> {
 fn healthcheck(check: &Healthcheck) -> Result<(), Invalid> {
     let name = |part: &str| field(&format!("Healthcheck.{part}"));
     list_bound(&name("Test"), &check.test)?;
-    // As in Docker, further words are ignored after `NONE`, and are arguments of the shell after its line.
+    // As in Docker, further words are ignored after `NONE`, and are arguments of the shell after
+    // its line.
     let known = match check.test.split_first() {
         None => true,
         Some((kind, rest)) => match kind.as_str() {

@@ -1,4 +1,5 @@
-//! Validation of user requests. Every refusal names the field as Docker's API does, the value, and the way out.
+//! Validation of user requests. Every refusal names the field as Docker's API does, the value, and
+//! the way out.
 
 mod alert;
 mod automation;

@@ -15,7 +15,8 @@ const VOLUME_NAME_CHARS_MAX: usize = 255;
 /// Maximum length of an image reference.
 const IMAGE_CHARS_MAX: usize = 4_096;
 
-/// A service's name: letters, digits, `-` and `_`, the first and the last a letter or digit, at most 63.
+/// A service's name: letters, digits, `-` and `_`, the first and the last a letter or digit, at
+/// most 63.
 ///
 /// # Errors
 /// [`Invalid`] naming `Name`.
@@ -35,7 +36,8 @@ pub(crate) fn service_name(name: &str) -> Result<(), Invalid> {
     })
 }
 
-/// A network's name: letters, digits, `-`, `_` and `.`, the first and the last a letter or digit, at most 63.
+/// A network's name: letters, digits, `-`, `_` and `.`, the first and the last a letter or digit,
+/// at most 63.
 ///
 /// # Errors
 /// [`Invalid`] naming `Name`.

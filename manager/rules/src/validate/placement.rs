@@ -47,7 +47,8 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Checks that the rules of `--near` form no circle, in which each service would wait for the next one's first task.
+/// Checks that the rules of `--near` form no circle, in which each service would wait for the next
+/// one's first task.
 pub(crate) fn near_rules(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
     let is_near_rule =
         |affinity: &&Affinity| affinity.kind == AffinityKind::Near && !affinity.is_preference;

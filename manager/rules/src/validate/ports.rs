@@ -55,7 +55,8 @@ fn same(one: &PortConfig, other: &PortConfig) -> bool {
     clash(one, other) || (on_one_node && share_address(one, other))
 }
 
-/// Addresses and clients are networks without host bits. Only the network across hosts supports them.
+/// Addresses and clients are networks without host bits. Only the network across hosts supports
+/// them.
 fn addresses(field: &str, port: &PortConfig) -> Result<(), Invalid> {
     for (name, nets) in [("Addrs", &port.addrs), ("Allow", &port.allow)] {
         let field = format!("{field}.{name}");

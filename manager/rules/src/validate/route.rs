@@ -17,7 +17,8 @@ const BLOCKS_MAX: usize = 256;
 const HEADERS_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 128;
 const VALUE_BYTES_MAX: usize = 4_096;
-/// These say where a message ends or what becomes of its connection, which only the proxy may decide.
+/// These say where a message ends or what becomes of its connection, which only the proxy may
+/// decide.
 const FRAMING_HEADERS: [&str; 9] = [
     "connection",
     "content-length",

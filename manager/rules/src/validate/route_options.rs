@@ -111,7 +111,8 @@ fn cors(cors: &Cors) -> Result<(), OptionError> {
     Ok(())
 }
 
-/// Any other spelling would never match. `null` is refused too, since every site can give a frame that origin.
+/// Any other spelling would never match. `null` is refused too, since every site can give a frame
+/// that origin.
 fn is_origin(text: &str) -> bool {
     let Some((scheme, authority)) = text.split_once("://") else { return text == "*" };
     let has_usual_port = (scheme == "https" && authority.ends_with(":443"))

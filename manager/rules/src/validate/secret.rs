@@ -108,7 +108,8 @@ fn variables(spec: &ContainerSpec) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Checks that the variable can hold `data`, beside the `earlier_bytes` of the service's other variables.
+/// Checks that the variable can hold `data`, beside the `earlier_bytes` of the service's other
+/// variables.
 fn variable_data(
     service: &str,
     used: &SecretRef,

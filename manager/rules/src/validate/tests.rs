@@ -8,7 +8,8 @@ use shoal_model::spec::{
 };
 use shoal_model::{ClusterSpec, NetworkId, ServiceMode, ServiceSpec};
 
-/// A valid service after `change` is refused with a text that begins like this; empty: it is still valid.
+/// A valid service after `change` is refused with a text that begins like this; empty: it is still
+/// valid.
 fn check(expected: &str, change: impl FnOnce(&mut ServiceSpec)) {
     let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
     spec.task.container.image = "nginx".to_owned();

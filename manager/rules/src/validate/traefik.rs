@@ -15,7 +15,8 @@ const ITEM_BYTES_MAX: usize = 256;
 /// Checks a change of the cluster's settings for the labels.
 ///
 /// # Errors
-/// [`Invalid`] if they are wrong, or if the labels are switched on while one of them claims the route of a spec.
+/// [`Invalid`] if they are wrong, or if the labels are switched on while one of them claims the
+/// route of a spec.
 pub(crate) fn traefik_labels(
     state: &State,
     new: &ClusterSpec,
@@ -97,7 +98,8 @@ pub(crate) fn traefik_file(config: &Secret) -> Result<(), Invalid> {
     )
 }
 
-/// The conflicts between labels, or between labels and routes, that `spec` would bring to its service.
+/// The conflicts between labels, or between labels and routes, that `spec` would bring to its
+/// service.
 pub(crate) fn label_conflicts(state: &State, spec: &ServiceSpec) -> Vec<Conflict> {
     let matters = spec.has_traefik_labels() || !spec.routes.is_empty();
     let Some(settings) = state.traefik_settings().filter(|_| matters) else { return Vec::new() };

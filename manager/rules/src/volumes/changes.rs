@@ -62,8 +62,9 @@ pub fn end_operation(volume: &mut Volume, error: Option<String>, now: Timestamp)
         Some(Outcome { id, source, at: now, stopped_for, error, started_at: Some(started_at) });
 }
 
-/// The change of a volume in a state that may be weeks old. Its operation may have ended or been cancelled since, and its
-/// holder may no longer be fenced, or no longer be the holder. Below its `level` 9 no node could say so.
+/// The change of a volume in a state that may be weeks old. Its operation may have ended or been
+/// cancelled since, and its holder may no longer be fenced, or no longer be the holder. Below its
+/// `level` 9 no node could say so.
 pub fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Option<StoreAction> {
     let mut volume = stored.clone();
     if volume.status.operation.as_ref().is_some_and(|operation| operation.step < Step::Activating) {
@@ -83,7 +84,8 @@ pub fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Option<Sto
     (volume != *stored).then(|| update(volume))
 }
 
-/// Marks every copy from before `now` as useless, because the volume's data was replaced then. The new data has `epoch`.
+/// Marks every copy from before `now` as useless, because the volume's data was replaced then. The
+/// new data has `epoch`.
 pub fn forget_history(volume: &mut Volume, epoch: u64, now: Timestamp) {
     let status = &mut volume.status;
     status.history_first_epoch = epoch;
@@ -101,8 +103,9 @@ pub fn fail_backup(backups: &mut Backups, reason: String, at: Timestamp) {
     }
 }
 
-/// Lets a volume whose copies end keep its snapshots, unless `policy` turns those off too. Otherwise its next move would
-/// make it a directory again, and its backups would begin to pause its tasks.
+/// Lets a volume whose copies end keep its snapshots, unless `policy` turns those off too.
+/// Otherwise its next move would make it a directory again, and its backups would begin to pause
+/// its tasks.
 pub fn keep_snapshots(state: &State, volume: &Volume, policy: &mut VolumePolicy) {
     let ends_copies = volume.policy.copies.is_some() && policy.copies.is_none();
     if ends_copies
@@ -134,8 +137,9 @@ pub fn backed_up_with<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> 
     able.map(|other| &**other).collect()
 }
 
-/// When the volume's last good backup was asked for, so that it has all that was written before. Only a volume whose
-/// own schedule is due notes that time for its group. Once a later backup is asked for, only the end of this one is known.
+/// When the volume's last good backup was asked for, so that it has all that was written before.
+/// Only a volume whose own schedule is due notes that time for its group. Once a later backup is
+/// asked for, only the end of this one is known.
 pub fn backup_as_of(state: &State, volume: &Volume) -> Option<Timestamp> {
     let ended_at = volume.status.backups.last_success.as_ref()?.at;
     let members = backed_up_with(state, volume).into_iter().chain([volume]);
@@ -194,7 +198,8 @@ pub fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> {
     }
 }
 
-/// Whether every backup must fail, because it begins with a command and no service is left whose task could run that.
+/// Whether every backup must fail, because it begins with a command and no service is left whose
+/// task could run that.
 pub fn has_orphaned_command(state: &State, volume: &Volume) -> bool {
     volume.policy.backup.as_ref().is_some_and(|policy| policy.before.is_some())
         && state.volume_user(volume).is_none()

@@ -1,6 +1,7 @@
 //! Which of one volume's backups a restore may take. Pure.
 //!
-//! A repository's list is hostile. Without the user's word, only a backup from the cluster's own record is taken.
+//! A repository's list is hostile. Without the user's word, only a backup from the cluster's own
+//! record is taken.
 
 use shoal_model::volume::feed::ListedBackup;
 use shoal_model::volume::history::{BackupHistory, Judged, KnownBackup, SnapshotStanding};
@@ -77,7 +78,8 @@ impl<'a> Candidates<'a> {
         self.judged.iter().any(|entry| entry.standing != SnapshotStanding::Foreign)
     }
 
-    /// The last backup of another volume of this name that made none after `created_at`, as one that was removed or lost.
+    /// The last backup of another volume of this name that made none after `created_at`, as one
+    /// that was removed or lost.
     pub(crate) fn predecessor(&self, created_at: Timestamp) -> Option<&Judged<'a>> {
         let foreign =
             || self.judged.iter().filter(|entry| entry.standing == SnapshotStanding::Foreign);
@@ -151,7 +153,8 @@ impl<'a> Candidates<'a> {
         Some(self.listing(&reason, &shown, criteria))
     }
 
-    /// This volume's backup of the same instant as another volume's. It may not be trusted less than that one.
+    /// This volume's backup of the same instant as another volume's. It may not be trusted less
+    /// than that one.
     pub(crate) fn beside(&self, other: &Judged<'_>, criteria: &Criteria<'_>) -> Option<Judged<'a>> {
         let instant = other.backup.instant?;
         let worst = match (&self.history, criteria.pick) {
@@ -228,8 +231,8 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// The last backup in the history, if it is later than the `best` that the repository has. Before a given time, retention
-/// has removed backups on purpose.
+/// The last backup in the history, if it is later than the `best` that the repository has. Before a
+/// given time, retention has removed backups on purpose.
 fn lost_backup<'a>(
     history: &'a BackupHistory,
     best: &Judged<'_>,

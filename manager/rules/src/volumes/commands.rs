@@ -1,7 +1,8 @@
 //! The commands of backups that a deployer has set. Pure.
 //!
-//! They are stored with the volume, and so outlast the spec for which they were allowed. They must not run in a task to which an
-//! admin has since given more than a deployer may have, unless the spec of that task's service has them too.
+//! They are stored with the volume, and so outlast the spec for which they were allowed. They must
+//! not run in a task to which an admin has since given more than a deployer may have, unless the
+//! spec of that task's service has them too.
 
 use crate::access::{Later, is_confined};
 use shoal_model::Volume;

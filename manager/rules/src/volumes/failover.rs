@@ -1,7 +1,7 @@
 //! What a failover would do, and whether the leader may make it by itself.
 //!
-//! The loop, the conditions, `node what-if` and the status "armed" that users see all call the same function, so they
-//! can't disagree.
+//! The loop, the conditions, `node what-if` and the status "armed" that users see all call the same
+//! function, so they can't disagree.
 
 use super::changes::{backup_as_of, operation};
 use super::placement::{REASONS_MAX, UnfitNode, check_storage, check_tasks, mates};
@@ -21,7 +21,8 @@ use std::time::Duration;
 pub struct Failover<'a> {
     pub target: NodeId,
     pub parts: Vec<Part<'a>>,
-    /// What is wrong with it, in words for the user. Only `--force` makes a failover that has any of these.
+    /// What is wrong with it, in words for the user. Only `--force` makes a failover that has any
+    /// of these.
     pub(crate) flaws: Vec<NoFailover>,
 }
 
@@ -204,7 +205,8 @@ impl Failover<'_> {
     }
 }
 
-/// The whole copies in which no damage has been found, each with its node and time. Only these count as protection.
+/// The whole copies in which no damage has been found, each with its node and time. Only these
+/// count as protection.
 pub fn sound_copies(volume: &Volume) -> impl Iterator<Item = (NodeId, Timestamp)> {
     volume.whole_copies().filter(|(id, _)| !volume.status.damaged_copies.contains(id))
 }
@@ -277,10 +279,11 @@ pub fn lacks_copies(volume: &Volume) -> NoFailover {
     NoFailover::NoCopies { name: name.clone() }
 }
 
-/// The newest snapshot that the node has of every volume in this one's group, and its time. `None` also for a volume that
-/// is alone.
+/// The newest snapshot that the node has of every volume in this one's group, and its time. `None`
+/// also for a volume that is alone.
 ///
-/// A holder sends the volumes of a group one after the other, so this is the newest snapshot of the last of them.
+/// A holder sends the volumes of a group one after the other, so this is the newest snapshot of the
+/// last of them.
 pub fn instant(state: &State, volume: &Volume, node_id: NodeId) -> Option<(u128, Timestamp)> {
     let others = Some(group::others(state, volume)).filter(|others| !others.is_empty())?;
     let copies = others.into_iter().chain([volume]).map(|member| member.whole_copy_on(node_id));
@@ -309,8 +312,8 @@ pub(crate) fn check_whole(state: &State, failover: &Failover<'_>) -> Result<(), 
     Ok(())
 }
 
-/// The failover that the leader makes by itself once the holder is lost and the fence has run out, or why there is none.
-/// While the holder is up, this supposes that it is lost now.
+/// The failover that the leader makes by itself once the holder is lost and the fence has run out,
+/// or why there is none. While the holder is up, this supposes that it is lost now.
 pub fn automatic<'a>(
     state: &'a State,
     volume: &'a Volume,
@@ -347,7 +350,8 @@ pub fn automatic<'a>(
     })
 }
 
-/// The volume as users are shown it: with the verdict of [`automatic`], and with what the disks say against its record.
+/// The volume as users are shown it: with the verdict of [`automatic`], and with what the disks say
+/// against its record.
 pub fn with_verdict(state: &State, volume: &Volume, now: Timestamp) -> Volume {
     let mut shown = volume.clone();
     shown.status.failover_verdict = volume
@@ -419,7 +423,8 @@ fn check_part(state: &State, part: &Part<'_>, due: Timestamp) -> Result<(), NoFa
 /// The time from the loss of the holder until the leader may fail over. The copies age meanwhile.
 fn fence_wait(state: &State, volume: &Volume) -> Result<Duration, NoFailover> {
     let Heartbeats { fence_timeout, down_limit, .. } = state.heartbeats();
-    // See `DownNodes`: the time by which the slowdown stretches the down limit does not count towards the fence.
+    // See `DownNodes`: the time by which the slowdown stretches the down limit does not count
+    // towards the fence.
     let fence = fence_timeout + fence::MARGIN + (down_limit - down_limit / state.slowdown());
     let waits = state.volume_claimants(volume).into_iter().map(|(service, _)| {
         service.spec.down_limit_ms.map_or(fence, |limit| fence.max(Duration::from_millis(limit)))

@@ -1,5 +1,6 @@
-//! Groups of volumes. A database is all the volumes that its task writes, so these are copied, backed up, restored and
-//! failed over as of one instant. A volume that stands apart is in no group.
+//! Groups of volumes. A database is all the volumes that its task writes, so these are copied,
+//! backed up, restored and failed over as of one instant. A volume that stands apart is in no
+//! group.
 
 use shoal_model::Volume;
 use shoal_store::{State, slot_of};
@@ -10,8 +11,8 @@ pub(crate) const OTHERS_MAX: usize = 64;
 
 /// The other volumes of this one's group, sorted by their ids.
 ///
-/// Two volumes are in one group if a task writes both, or if each is in a group with a third. Volumes that no service
-/// uses keep the group that they last had.
+/// Two volumes are in one group if a task writes both, or if each is in a group with a third.
+/// Volumes that no service uses keep the group that they last had.
 pub fn others<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     if volume.policy.apart {
         return Vec::new();

@@ -1,5 +1,6 @@
-//! Volumes that two stacks would share only because their names nest: `eu_data` of `shop` and `data` of `shop_eu` are both
-//! `shop_eu_data`. Whichever stack comes later is refused, also for an admin, who can't see what a job will mount. Pure.
+//! Volumes that two stacks would share only because their names nest: `eu_data` of `shop` and
+//! `data` of `shop_eu` are both `shop_eu_data`. Whichever stack comes later is refused, also for an
+//! admin, who can't see what a job will mount. Pure.
 
 use crate::Failure;
 use shoal_model::access::allowance::Allowed;
@@ -25,7 +26,8 @@ struct Rival<'a> {
     service: Option<&'a str>,
 }
 
-/// Refuses a spec with which `stack` would come to share a volume with a stack whose name nests with its own.
+/// Refuses a spec with which `stack` would come to share a volume with a stack whose name nests
+/// with its own.
 ///
 /// # Errors
 /// It would, and the stack with the shorter name is not allowed that volume.
@@ -90,7 +92,8 @@ fn rivals<'a>(state: &'a State, stack: &str) -> Vec<Rival<'a>> {
     found
 }
 
-/// Whether the stack gains nothing by the name, because it mounts that already or owns all such volumes.
+/// Whether the stack gains nothing by the name, because it mounts that already or owns all such
+/// volumes.
 fn has_already(state: &State, stack: &str, name: &Name) -> bool {
     let mut namesakes = state
         .volumes()

@@ -1,5 +1,6 @@
-//! Anonymous volumes that an image puts inside a named volume. The user believes that the data there is backed up, copied
-//! and moved, and it is not. Only the task's node knows the image, so this goes by what it reports. Pure.
+//! Anonymous volumes that an image puts inside a named volume. The user believes that the data
+//! there is backed up, copied and moved, and it is not. Only the task's node knows the image, so
+//! this goes by what it reports. Pure.
 
 use shoal_model::sentence;
 use shoal_model::sentence::Sentence;

@@ -1,4 +1,5 @@
-//! What a node is told about volumes. Credentials go only to the node that needs them, and only for that long.
+//! What a node is told about volumes. Credentials go only to the node that needs them, and only for
+//! that long.
 
 use super::{commands, rehearsal};
 use shoal_model::volume::feed::{GroupMember, Peer, VolumeOrder, VolumeOrders};

@@ -1,4 +1,5 @@
-//! Which nodes can have a volume's data, and run its tasks. Each refusal names the node and says what would help.
+//! Which nodes can have a volume's data, and run its tasks. Each refusal names the node and says
+//! what would help.
 
 use shoal_model::node::DiskShortage;
 use shoal_model::sentence;
@@ -213,7 +214,8 @@ pub fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result<(), Un
     })
 }
 
-/// Checks that the volume's tasks would break no rule of `--apart` on the node. Once their data is there, no rule stops them.
+/// Checks that the volume's tasks would break no rule of `--apart` on the node. Once their data is
+/// there, no rule stops them.
 pub(crate) fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     for (service, task) in state.volume_claimants(volume) {
         for rule in state
@@ -253,7 +255,8 @@ pub fn companions<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     found
 }
 
-/// The other volumes that share this one's fate: its [`companions`], and its group, which outlives the services.
+/// The other volumes that share this one's fate: its [`companions`], and its group, which outlives
+/// the services.
 pub fn mates<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     let mut all = companions(state, volume);
     all.extend(super::group::others(state, volume));
@@ -272,7 +275,8 @@ pub(crate) fn company(companions: &[&Volume], node: NodeId) -> usize {
     companions.iter().filter(|companion| is_there(companion)).count()
 }
 
-/// Whether the node is known to lack a program that it needs to get the data from `source`, or to back the volume up.
+/// Whether the node is known to lack a program that it needs to get the data from `source`, or to
+/// back the volume up.
 pub fn lacks_programs(volume: &Volume, source: &DataSource, node: &Node) -> bool {
     let written = volume.policy.backup.as_ref().map(|policy| &policy.repository);
     let read = match source {

@@ -1,5 +1,5 @@
-//! Protection belongs to the volume. A spec can add to it or change it, but only an explicit "off" ends any of it, and a
-//! rollback leaves it alone. Pure.
+//! Protection belongs to the volume. A spec can add to it or change it, but only an explicit "off"
+//! ends any of it, and a rollback leaves it alone. Pure.
 
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::volume::{Protection, Snapshots, VolumePolicy, declaration};
@@ -7,7 +7,8 @@ use shoal_model::{Service, ServiceSpec, Volume};
 use shoal_store::State;
 use std::collections::BTreeMap;
 
-/// What the volume's services declare together. `None`: none of them says anything, or has just stopped to.
+/// What the volume's services declare together. `None`: none of them says anything, or has just
+/// stopped to.
 pub fn declared(state: &State, volume: &Volume) -> Option<VolumePolicy> {
     let name = &volume.name;
     let claimants = state.volume_claimants(volume);
@@ -44,8 +45,8 @@ fn merged(declarations: &[&VolumePolicy]) -> VolumePolicy {
     merged
 }
 
-/// A volume's `policy` after its declaration has changed from `before` to `now`. Only what has changed takes effect, so
-/// that deploying the same file again undoes no command.
+/// A volume's `policy` after its declaration has changed from `before` to `now`. Only what has
+/// changed takes effect, so that deploying the same file again undoes no command.
 pub fn followed(policy: &VolumePolicy, before: &VolumePolicy, now: &VolumePolicy) -> VolumePolicy {
     let mut next = policy.clone();
     for part in Protection::ALL {
@@ -74,8 +75,9 @@ fn differs(part: Protection, before: &VolumePolicy, now: &VolumePolicy) -> bool 
     changed != *before
 }
 
-/// The spec with which a service returns to its earlier spec `old`. It keeps the present declarations: older ones may turn
-/// something off, keep fewer backups, or name a repository that is gone. Only an "off" of the present spec is undone.
+/// The spec with which a service returns to its earlier spec `old`. It keeps the present
+/// declarations: older ones may turn something off, keep fewer backups, or name a repository that
+/// is gone. Only an "off" of the present spec is undone.
 pub(crate) fn for_rollback(state: &State, old: &ServiceSpec) -> ServiceSpec {
     let present = state.service_by_name(&old.name).map(|service| &service.spec);
     let nothing = VolumePolicy::default();
@@ -164,7 +166,8 @@ fn conversion_warning(name: &str, before: &VolumePolicy, next: &VolumePolicy) ->
     })
 }
 
-/// Whether the spec is expected to declare the volume's settings. Outside of stacks, commands are the usual way.
+/// Whether the spec is expected to declare the volume's settings. Outside of stacks, commands are
+/// the usual way.
 fn should_declare(state: &State, spec: &ServiceSpec, key: &str) -> bool {
     let declares = |service: &Service| service.spec.volumes.contains_key(key);
     let stored = state.service_by_name(&spec.name);
@@ -192,7 +195,8 @@ pub(crate) fn mount_name<'a>(spec: &'a ServiceSpec, volume: &Volume) -> Option<&
     spec.task.named_volumes().find(|name| *name == volume.name || fills(name))
 }
 
-/// The `chosen` parts in words, and how a stack turns the first of them off. `None` if there is no such part.
+/// The `chosen` parts in words, and how a stack turns the first of them off. `None` if there is no
+/// such part.
 fn listed(chosen: impl Fn(Protection) -> bool) -> Option<(String, &'static str)> {
     let parts = Protection::ALL.iter().copied().filter(|part| chosen(*part));
     let (names, keys): (Vec<_>, Vec<_>) = parts.map(words).unzip();

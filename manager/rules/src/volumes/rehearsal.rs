@@ -68,7 +68,8 @@ impl<'a> Setup<'a> {
         Ok(Self { command, service, task, volumes, parts })
     }
 
-    /// The next node to ask, or why there is none. The holder comes last, as its tasks need its disk and its processors.
+    /// The next node to ask, or why there is none. The holder comes last, as its tasks need its
+    /// disk and its processors.
     pub fn next_node(
         &self,
         state: &State,
@@ -150,7 +151,8 @@ pub fn tasks_on(state: &State, node_id: NodeId) -> impl Iterator<Item = &Task> {
     rehearsed.filter_map(|volume| Some(model_task(state, volume)?.1))
 }
 
-/// The task that is most likely the database: it writes the volume and the most others, and is no job.
+/// The task that is most likely the database: it writes the volume and the most others, and is no
+/// job.
 fn model_task<'a>(state: &'a State, volume: &Volume) -> Option<(&'a Service, &'a Task)> {
     state.volume_claimants(volume).into_iter().min_by_key(|(service, task)| {
         let written = task.spec.named_volumes().filter(|name| task.spec.writes(name)).count();

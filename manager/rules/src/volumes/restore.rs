@@ -124,7 +124,8 @@ impl<'a> Planner<'a> {
         Ok(members)
     }
 
-    /// Restores the volume with the others of its group, from the newest instant that has all of them.
+    /// Restores the volume with the others of its group, from the newest instant that has all of
+    /// them.
     pub fn group(&self, member: Member<'a>) -> Result<Plan<'a>, Obstacle> {
         let ranked = self.ranked(member)?;
         let Some(best) = ranked.first() else { return Err(no_backup()) };
@@ -218,7 +219,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// The other volumes of the group. Until a task has used the volume, its backup and the services' specs name them.
+    /// The other volumes of the group. Until a task has used the volume, its backup and the
+    /// services' specs name them.
     fn others(&self, member: Member<'a>, backup: &'a ListedBackup) -> Vec<Member<'a>> {
         let known = member.volume.map(|volume| group::others(self.state, volume));
         let mut others: Vec<_> = known.into_iter().flatten().map(Member::of).collect();
@@ -242,7 +244,8 @@ impl<'a> Planner<'a> {
         others
     }
 
-    /// A repository's word is no reason to replace data that tasks use, and [`Goal::All`] replaces none at all.
+    /// A repository's word is no reason to replace data that tasks use, and [`Goal::All`] replaces
+    /// none at all.
     fn may_replace(&self, member: Member<'a>, other: &Member<'a>) -> bool {
         if other.is_lost(self.state) {
             return true;
@@ -258,8 +261,8 @@ impl<'a> Planner<'a> {
         others: &[Member<'a>],
     ) -> Result<Vec<Fellow<'a>>, Obstacle> {
         let asked = &self.request.repository;
-        // A repository that is named in place of the volume's own stands in for it in the whole group, and for any other
-        // whose volume has backups there too.
+        // A repository that is named in place of the volume's own stands in for it in the whole
+        // group, and for any other whose volume has backups there too.
         let is_replaced = |own: &Repository| {
             let places = [Some(asked), own_repository(member)];
             places.into_iter().flatten().any(|place| is_same_place(&place.location, &own.location))
@@ -302,7 +305,8 @@ impl<'a> Planner<'a> {
         Ok(fellows)
     }
 
-    /// The plan for the first of the `ranked` backups whose instant has all fellows, or what the best one lacks.
+    /// The plan for the first of the `ranked` backups whose instant has all fellows, or what the
+    /// best one lacks.
     fn whole(
         &self,
         member: Member<'a>,
@@ -338,8 +342,8 @@ impl<'a> Planner<'a> {
         Err(lack)
     }
 
-    /// Restores `entry` with those fellows that have its instant. A database must get its log back, even if a third
-    /// volume has no backups.
+    /// Restores `entry` with those fellows that have its instant. A database must get its log back,
+    /// even if a third volume has no backups.
     fn partial(
         &self,
         member: Member<'a>,
@@ -404,8 +408,9 @@ impl<'a> Planner<'a> {
         Plan { parts: vec![part], left_out, notes }
     }
 
-    /// Points out the backups of other volumes of this name, which may have the data that the user wants. A service that
-    /// finds its volume gone makes an empty one and backs that up at once, and a recovered state may know only the former.
+    /// Points out the backups of other volumes of this name, which may have the data that the user
+    /// wants. A service that finds its volume gone makes an empty one and backs that up at once,
+    /// and a recovered state may know only the former.
     fn namesake_notes(&self, member: Member<'a>, entry: &Judged<'a>) -> Vec<String> {
         let is_chosen = matches!(self.request.pick, Pick::Snapshot(_));
         let candidates = self.candidates(member, &self.request.repository).ok();
@@ -467,7 +472,8 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// A request would replace the data of one volume, but not that of the `names` which a task writes together with it.
+/// A request would replace the data of one volume, but not that of the `names` which a task writes
+/// together with it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SplitsGroup {
     #[error("{}", needs_force(.names, "this request restores it alone"))]

@@ -16,7 +16,8 @@ pub struct NoNode {
 
 /// The node for all volumes of the plan. They stay on a holder that has their data.
 ///
-/// Whether tasks can run there is only a preference, because in a disaster labels may be missing and nodes paused.
+/// Whether tasks can run there is only a preference, because in a disaster labels may be missing
+/// and nodes paused.
 pub fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, NoNode> {
     let members = plan.parts.iter().map(|part| part.member);
     let held =
@@ -34,7 +35,8 @@ pub fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, NoNode> {
     let best = ready.iter().filter(|node| check(node).is_ok()).min_by_key(|node| {
         let company = others.iter().filter(|other| destination(other) == node.id).count();
         let is_drained = node.spec.availability == Availability::Drain;
-        // Constraints may ask for the host name, which a new machine has taken over from a lost one.
+        // Constraints may ask for the host name, which a new machine has taken over from a lost
+        // one.
         let hostname = node.description.as_ref().map(|description| &description.hostname);
         let is_successor = plan.parts.iter().any(|part| Some(&part.backup.host) == hostname);
         let runs_tasks = volumes.iter().all(|volume| check_tasks(state, volume, node).is_ok());
@@ -61,7 +63,8 @@ fn check_part(state: &State, part: &Part<'_>, node: &Node) -> Result<(), UnfitNo
     }
 }
 
-/// What the user has to do about each volume that tasks mount together with this one, and that is not going to its node.
+/// What the user has to do about each volume that tasks mount together with this one, and that is
+/// not going to its node.
 pub fn stranded(state: &State, volume: &Volume) -> Vec<String> {
     let target = destination(volume);
     let node = state.node_name(target);

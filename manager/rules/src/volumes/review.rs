@@ -1,10 +1,12 @@
-//! The warnings about volumes that every client gets with a new spec, in a plan and in earnest. Pure.
+//! The warnings about volumes that every client gets with a new spec, in a plan and in earnest.
+//! Pure.
 
 use super::{nested, protection, writers};
 use shoal_model::{RecordedStack, ServiceSpec, is_named_after};
 use shoal_store::State;
 
-/// What the user should know before a service gets `spec`. `is_rollback`: that is an earlier spec of the service.
+/// What the user should know before a service gets `spec`. `is_rollback`: that is an earlier spec
+/// of the service.
 pub fn warnings(state: &State, spec: &ServiceSpec, is_rollback: bool) -> Vec<String> {
     let mut warnings = Vec::from_iter(nested::update_warning(state, spec));
     if spec.task.named_volumes().next().is_some() {
@@ -22,7 +24,8 @@ pub fn warnings(state: &State, spec: &ServiceSpec, is_rollback: bool) -> Vec<Str
     warnings
 }
 
-/// The deployers of `shop` may have made `shop_eu_data` before there was a stack `shop_eu`, and can still mount it.
+/// The deployers of `shop` may have made `shop_eu_data` before there was a stack `shop_eu`, and can
+/// still mount it.
 fn taken_names(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let Some(stack) = RecordedStack::asked_by(&spec.labels) else { return Vec::new() };
     let found = state.volumes().filter_map(|volume| {

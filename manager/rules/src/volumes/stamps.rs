@@ -1,7 +1,7 @@
 //! Compares the records of volumes with the stamps that nodes have found on their disks.
 //!
-//! A stamp is only what a node reports, and the node may lie. So it delays tasks only right after a recovery of the
-//! cluster, and never causes data to move.
+//! A stamp is only what a node reports, and the node may lie. So it delays tasks only right after a
+//! recovery of the cluster, and never causes data to move.
 
 use crate::arguments;
 use shoal_model::command::{Object, StoreAction};
@@ -45,8 +45,8 @@ pub fn epoch_of(volume: &Volume, found: &FoundData) -> Option<u64> {
     found.stamp.filter(|(id, _)| *id == volume.id).map(|(_, epoch)| epoch)
 }
 
-/// The data that contradicts the volume's record, the newest first. It is of the record's epoch or a later one, or it
-/// has taken the volume's place on the holder.
+/// The data that contradicts the volume's record, the newest first. It is of the record's epoch or
+/// a later one, or it has taken the volume's place on the holder.
 pub fn conflicts<'a>(state: &'a State, volume: &Volume) -> Vec<(&'a Node, &'a FoundData)> {
     let contradicts = |node: &Node, found: &FoundData| match epoch_of(volume, found) {
         Some(epoch) => epoch >= volume.epoch,
@@ -76,8 +76,8 @@ pub(crate) fn next_epoch(state: &State, volume: &Volume) -> Option<u64> {
 
 /// The epoch with which a recovered record counts again. `None`: it stays in doubt.
 ///
-/// The holder may have a later epoch than the record, as after a conversion. That is no conflict, if it is the newest
-/// of all: the tasks get the same data that they have now.
+/// The holder may have a later epoch than the record, as after a conversion. That is no conflict,
+/// if it is the newest of all: the tasks get the same data that they have now.
 pub fn confirmed_epoch(state: &State, volume: &Volume) -> Option<u64> {
     if volume.status.doubt != Some(Doubt::Recovered) || awaited(state).next().is_some() {
         return None;
@@ -173,8 +173,9 @@ pub fn standstill(state: &State, node_id: NodeId) -> Standstill {
     }
 }
 
-/// Takes in all that a node has `found`. Its first report after a recovery also brings back the records of volumes that
-/// are newer than the backup, so that no task starts with an empty one in their place.
+/// Takes in all that a node has `found`. Its first report after a recovery also brings back the
+/// records of volumes that are newer than the backup, so that no task starts with an empty one in
+/// their place.
 ///
 /// `created` has the volumes that other reports of the same pass bring back.
 pub fn take_report(

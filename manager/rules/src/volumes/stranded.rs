@@ -6,8 +6,9 @@ use shoal_model::sentence::Sentence;
 use shoal_model::{NodeId, Task, Timestamp, Volume};
 use shoal_store::{State, slot_of};
 
-/// Names the node that is down and the volume on it, and says what would be lost with that node. Of several volumes it
-/// names the one that would lose the most. It has times and no ages, so it can be stored.
+/// Names the node that is down and the volume on it, and says what would be lost with that node. Of
+/// several volumes it names the one that would lose the most. It has times and no ages, so it can
+/// be stored.
 pub fn describe(state: &State, task: &Task) -> Option<(NodeId, Sentence)> {
     let is_stranded = |volume: &Volume| {
         task.spec.mount_of(&volume.name).is_some()

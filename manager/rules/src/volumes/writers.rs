@@ -1,5 +1,6 @@
-//! Who writes a volume, by the specs of services. Two programs on the files of one database destroy it, but sharing
-//! uploads is fine. So a second writer gets a warning, and is refused only where it is known to be a mistake. Pure.
+//! Who writes a volume, by the specs of services. Two programs on the files of one database destroy
+//! it, but sharing uploads is fine. So a second writer gets a warning, and is refused only where it
+//! is known to be a mistake. Pure.
 //!
 //! `store::writers` keeps a volume to its one writer where tasks are assigned.
 
@@ -31,8 +32,9 @@ pub enum SecondWriter {
     Service { name: String, services: String },
 }
 
-/// Checks that a service with this `spec` adds no writer to a volume that has one writer, and that it does not declare
-/// that for a volume with two. What was so before is not refused, so that it can be mended.
+/// Checks that a service with this `spec` adds no writer to a volume that has one writer, and that
+/// it does not declare that for a volume with two. What was so before is not refused, so that it
+/// can be mended.
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), SecondWriter> {
     let before = present_spec(state, spec);
     for name in spec.task.named_volumes() {
@@ -73,7 +75,8 @@ fn check_alone(name: &str, writers: &[&ServiceSpec]) -> Result<(), SecondWriter>
     }
 }
 
-/// Whether the volume `name` has one writer once the service has `spec`. A declaration counts before the volume has taken it.
+/// Whether the volume `name` has one writer once the service has `spec`. A declaration counts
+/// before the volume has taken it.
 fn has_one_writer(state: &State, spec: &ServiceSpec, writers: &[&ServiceSpec], name: &str) -> bool {
     let is_meant =
         |volume: &Volume| writers.iter().any(|spec| mount_name(spec, volume) == Some(name));
@@ -131,7 +134,8 @@ pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a Volu
     })
 }
 
-/// The volume that `spec` begins to write, and that the service `old` writes too. This happens when `old` was renamed.
+/// The volume that `spec` begins to write, and that the service `old` writes too. This happens when
+/// `old` was renamed.
 pub(crate) fn taken_volume<'a>(
     state: &State,
     old: &Service,
@@ -168,7 +172,8 @@ fn other_writers<'a>(state: &'a State, spec: &ServiceSpec, name: &str) -> Vec<&'
     writing.filter(|_| !is_per_service(name)).collect()
 }
 
-/// The other services whose tasks write the volume now. Their specs may have a placeholder for it, or no longer mount it.
+/// The other services whose tasks write the volume now. Their specs may have a placeholder for it,
+/// or no longer mount it.
 fn running_writers<'a>(
     state: &'a State,
     spec: &ServiceSpec,
@@ -194,8 +199,8 @@ fn starts_sharing(before: Option<&ServiceSpec>, spec: &ServiceSpec, name: &str) 
     shares_among_tasks(spec, name) && !before.is_some_and(|before| shares_among_tasks(before, name))
 }
 
-/// Whether two tasks of the service may write the same volume at once. An update never makes them: with a volume it stops
-/// the old task first.
+/// Whether two tasks of the service may write the same volume at once. An update never makes them:
+/// with a volume it stops the old task first.
 fn shares_among_tasks(spec: &ServiceSpec, name: &str) -> bool {
     if !spec.task.writes(name) || name.contains(".Task.") {
         return false;

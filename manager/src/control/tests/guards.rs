@@ -1,4 +1,5 @@
-//! The refusals and warnings that every client gets. The cluster is at the feature level of 0.1.0 throughout.
+//! The refusals and warnings that every client gets. The cluster is at the feature level of 0.1.0
+//! throughout.
 
 use super::{ID, World, spec};
 use shoal_model::command::{Object, StoreAction};

@@ -1,4 +1,5 @@
-//! Secrets: the contents of responses, the revisions that are kept, and the writes that the store refuses.
+//! Secrets: the contents of responses, the revisions that are kept, and the writes that the store
+//! refuses.
 
 use super::{World, spec};
 use shoal_model::cluster::Redacted;

@@ -1,4 +1,5 @@
-//! The drain gate: sessions and feeds over in-memory streams, with an in-memory consensus and paused time.
+//! The drain gate: sessions and feeds over in-memory streams, with an in-memory consensus and
+//! paused time.
 
 use super::{Fixture, NODE, heartbeat, next};
 use shoal_model::command::{Object, StoreAction};
@@ -28,7 +29,8 @@ const NETWORK: NetworkId = NetworkId::from_bits(1);
 const WEB: ServiceId = ServiceId::from_bits(7);
 const TASK: TaskId = TaskId::from_bits(70);
 
-/// A network, a service in it whose only task runs on [`NODE`] and is ready, and two nodes with leases.
+/// A network, a service in it whose only task runs on [`NODE`] and is ready, and two nodes with
+/// leases.
 struct Setup {
     fixture: Fixture,
     /// The session of [`NODE`], which has received the task.
@@ -164,7 +166,8 @@ impl Setup {
         };
         fixture.propose(vec![assign, report(state, true)]).await;
         let (session, other) = open(&fixture).await;
-        // A session stores its node's address, which would otherwise be one more update of each feed.
+        // A session stores its node's address, which would otherwise be one more update of each
+        // feed.
         let stored = async {
             while fixture.store.view().nodes().any(|node| node.status.addr.is_empty()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -205,7 +208,8 @@ impl Setup {
         changed.unwrap_or_else(|_| panic!("the node does not become lost: {lost}"));
     }
 
-    /// The next desired state that the node receives for the task within `time`; both nodes stay alive meanwhile.
+    /// The next desired state that the node receives for the task within `time`; both nodes stay
+    /// alive meanwhile.
     async fn told_within(&mut self, time: Duration) -> Option<TaskState> {
         let end = Instant::now() + time;
         while Instant::now() < end {

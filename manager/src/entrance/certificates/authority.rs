@@ -5,8 +5,8 @@ use instant_acme::{Account, Error, Key, Problem};
 use rustls_pki_types::PrivatePkcs8KeyDer;
 use shoal_model::{certificate, error};
 
-/// Whether the authority says that the key opens no account. To a request with a key that was replaced, it only answers
-/// that the request is malformed.
+/// Whether the authority says that the key opens no account. To a request with a key that was
+/// replaced, it only answers that the request is malformed.
 pub(super) async fn disowns(web: &Web, account: &certificate::Account) -> bool {
     let der = PrivatePkcs8KeyDer::from(account.key_der.0.clone());
     let Ok(key) = Key::from_pkcs8_der(der.clone_key()) else { return false };
@@ -20,15 +20,16 @@ pub(super) fn is_kind(problem: &Problem, kind: &str) -> bool {
     problem.r#type.as_deref().and_then(|it| it.rsplit(':').next()) == Some(kind)
 }
 
-/// Whether the same request would be refused again. A status without a problem's type may come from a server in front
-/// of the authority, and proves nothing.
+/// Whether the same request would be refused again. A status without a problem's type may come from
+/// a server in front of the authority, and proves nothing.
 pub(super) fn is_final(err: &Error) -> bool {
     matches!(err, Error::Api(problem) if problem.r#type.is_some()
         && !is_kind(problem, "badNonce")
         && problem.status.is_none_or(|status| status != 429 && status < 500))
 }
 
-/// Whether a simpler request may succeed at once. That is not so if the authority is busy, or has not answered.
+/// Whether a simpler request may succeed at once. That is not so if the authority is busy, or has
+/// not answered.
 pub(super) fn may_be_due_to_the_request(err: &Error) -> bool {
     let is_internal = matches!(err, Error::Api(Problem { status: Some(500), .. }));
     is_internal || is_final(err) || is_gone(err) || matches!(err, Error::Unsupported(_))

@@ -1,8 +1,9 @@
-//! Writes the TXT record of a DNS-01 challenge: at the cluster's provider of DNS, or through a hook.
+//! Writes the TXT record of a DNS-01 challenge: at the cluster's provider of DNS, or through a
+//! hook.
 //!
-//! DNS applies no wildcard to a name once a record exists below it (RFC 4592). So a record at `_acme-challenge` would
-//! take the address from a name that lives on a wildcard. The value then goes to that wildcard, which answers for
-//! `_acme-challenge` too.
+//! DNS applies no wildcard to a name once a record exists below it (RFC 4592). So a record at
+//! `_acme-challenge` would take the address from a name that lives on a wildcard. The value then
+//! goes to that wildcard, which answers for `_acme-challenge` too.
 
 use crate::context::Context;
 use crate::dns_providers::{AccessError, Dns, Edit, ProviderError, Zone, secret_text};
@@ -17,7 +18,8 @@ use tracing::warn;
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(10);
 
-/// The addition or removal of one value. A wildcard and its domain share a record, so other values are left alone.
+/// The addition or removal of one value. A wildcard and its domain share a record, so other values
+/// are left alone.
 #[derive(Clone, Copy)]
 pub(super) struct Proof<'a> {
     pub(super) host: &'a str,
@@ -106,7 +108,8 @@ impl Proof<'_> {
             return Ok(ProofRecord::Own);
         };
         if !self.adds {
-            // The host may have got records of its own in the meantime, so the value may be at both places.
+            // The host may have got records of its own in the meantime, so the value may be at both
+            // places.
             self.edit(&dns, &zone, &name).await?;
             return match self.edit_at_end(&dns, &wildcard).await {
                 Ok(()) | Err(ProviderError::NoZone { .. }) => Ok(ProofRecord::Own),
@@ -122,7 +125,8 @@ impl Proof<'_> {
                         wildcard,
                     });
                 }
-                // A key may be limited to `_acme-challenge`. A short gap is better than a certificate that expires.
+                // A key may be limited to `_acme-challenge`. A short gap is better than a
+                // certificate that expires.
                 Err(ProviderError::Denied { .. }) => {
                     warn!(name = self.domain(), wildcard, "a name has no address during its proof");
                 }
@@ -133,7 +137,8 @@ impl Proof<'_> {
         Ok(ProofRecord::Own)
     }
 
-    /// Whether the host's domain does not exist, so that the wildcard with these records answers for all below it.
+    /// Whether the host's domain does not exist, so that the wildcard with these records answers
+    /// for all below it.
     async fn lives_on(
         self,
         dns: &Dns,
@@ -150,7 +155,8 @@ impl Proof<'_> {
                 return Ok(false);
             }
         }
-        // Records of other types, and those further below, also make a name exist. Only a question shows those.
+        // Records of other types, and those further below, also make a name exist. Only a question
+        // shows those.
         Ok(dns.answers(&self.record(), &first.data).await.unwrap_or(true))
     }
 
@@ -193,7 +199,8 @@ impl Proof<'_> {
         let payload = Payload::Bytes(body.into());
         let headers = [(http::header::CONTENT_TYPE, "application/json")];
         let request = Request { method: &method, headers: &headers, payload: &payload };
-        // The outermost error of a connection names the URL's path, which may be the hook's only secret.
+        // The outermost error of a connection names the URL's path, which may be the hook's only
+        // secret.
         let response = client.once(&url, request, secret.as_deref()).await.map_err(|err| {
             let cause = std::error::Error::source(&err).map(chain).unwrap_or_default();
             Cause::HookUnreachable { cause }

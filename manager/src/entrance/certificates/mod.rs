@@ -1,7 +1,8 @@
 //! The leader gets and renews the certificates of routes. See `docs/reference/certificates.md`.
 //!
-//! Everything that protects a limit of an authority is in the store: the account, the order with its key, the count of
-//! orders, and the time of the next attempt. The certificate that is served is only ever replaced by a newer one.
+//! Everything that protects a limit of an authority is in the store: the account, the order with
+//! its key, the count of orders, and the time of the next attempt. The certificate that is served
+//! is only ever replaced by a newer one.
 
 mod authority;
 mod controller;

@@ -1,4 +1,5 @@
-//! Keeps one certificate object for each host of the routes, and fills those that need no outside authority.
+//! Keeps one certificate object for each host of the routes, and fills those that need no outside
+//! authority.
 
 use super::settings::issuers_write;
 use super::{plan, wildcard};
@@ -70,7 +71,8 @@ pub(super) fn align(
     Ok(pass)
 }
 
-/// The source of a host's certificates, and the certificate that a secret or a wildcard has ready for it.
+/// The source of a host's certificates, and the certificate that a secret or a wildcard has ready
+/// for it.
 fn supply(
     state: &State,
     hosts: &BTreeSet<String>,
@@ -94,7 +96,8 @@ fn supply(
     (if is_relied_on { CertificateSource::Wildcard(name) } else { source }, copy)
 }
 
-/// The object of a host that a route needs. With a new source it keeps what it serves, and forgets its order.
+/// The object of a host that a route needs. With a new source it keeps what it serves, and forgets
+/// its order.
 fn with_source(
     stored: Option<&Certificate>,
     host: &str,
@@ -132,8 +135,8 @@ fn with_source(
     }
 }
 
-/// What an authority gave or refused is remembered, so that removing and deploying a stack again and again orders
-/// nothing new.
+/// What an authority gave or refused is remembered, so that removing and deploying a stack again
+/// and again orders nothing new.
 fn retire(certificate: &Certificate, now: Timestamp, pass: &mut Pass) {
     const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
     let ordered = certificate

@@ -1,5 +1,5 @@
-//! One attempt at an order (RFC 8555). Each step is stored before the authority learns of it, so that any leader can
-//! take the next one.
+//! One attempt at an order (RFC 8555). Each step is stored before the authority learns of it, so
+//! that any leader can take the next one.
 
 use super::authority::{disowns, is_final, is_gone, is_kind, may_be_due_to_the_request, words};
 use super::dns::{Proof, ProofRecord, RecordError};
@@ -60,7 +60,8 @@ impl Attempt {
         Self { context, certificate, settings, web, registration }
     }
 
-    /// Takes the order as far as it goes, and stores the result. Returns a pause that this leader keeps in memory.
+    /// Takes the order as far as it goes, and stores the result. Returns a pause that this leader
+    /// keeps in memory.
     pub(super) async fn order(mut self) -> Duration {
         let setback = match self.advance().await {
             Ok(()) => return Duration::ZERO,
@@ -113,7 +114,8 @@ impl Attempt {
     /// Revokes an exposed certificate that has a successor. Returns the pause before the next one.
     pub(super) async fn revoke(mut self) -> Duration {
         let Some(leaf) = self.certificate.revocable().cloned() else { return STORE_PAUSE };
-        // No visitor must get a certificate that is revoked, and other hosts may have had copies of it.
+        // No visitor must get a certificate that is revoked, and other hosts may have had copies of
+        // it.
         let state = self.context.store.view();
         let newest = state.certificates().map(|stored| stored.meta.version).max();
         let newest = newest.unwrap_or(self.certificate.meta.version);
@@ -211,8 +213,9 @@ impl Attempt {
             current.filter(|issued| issued.source == self.certificate.source).and_then(renewal_id);
         let placed = match replaced {
             None => account.new_order(&plain()).await,
-            // An authority may not support naming the certificate that an order replaces, or may count an order that we
-            // have lost as its replacement. One that can't find that certificate may answer with an internal error each time.
+            // An authority may not support naming the certificate that an order replaces, or may
+            // count an order that we have lost as its replacement. One that can't find that
+            // certificate may answer with an internal error each time.
             Some(id) => match account.new_order(&plain().replaces(id)).await {
                 Err(err) if may_be_due_to_the_request(&err) => account.new_order(&plain()).await,
                 placed => placed,
@@ -331,7 +334,8 @@ impl Attempt {
         }
     }
 
-    /// Looks at the challenge as the authority will, since each failure there counts towards a limit.
+    /// Looks at the challenge as the authority will, since each failure there counts towards a
+    /// limit.
     async fn check(&self) -> Result<(), Setback> {
         let is_heeded = !self.settings.skips_check
             && plan::heeds_check(&self.certificate, self.context.clock.now());
@@ -423,8 +427,9 @@ impl Attempt {
         Ok(account)
     }
 
-    /// The setback for an order that can't be made or read. An account that the authority has dropped is forgotten. So
-    /// is one whose key was replaced, as after the restore of a backup from before a rotation.
+    /// The setback for an order that can't be made or read. An account that the authority has
+    /// dropped is forgotten. So is one whose key was replaced, as after the restore of a backup
+    /// from before a rotation.
     async fn lost(&self, err: &Error) -> Setback {
         let state = self.context.store.view();
         let account = state.issuers().and_then(|issuers| issuers.account.as_ref());

@@ -13,13 +13,13 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 const MESSAGE_CHARS_MAX: usize = 700;
 
-/// The minutes between an order and the next, by the number of orders in a row. The second order needs no wait, so that
-/// a new leader replaces a lost order at once. No hour has five orders, because Let's Encrypt allows five failures an
-/// hour.
+/// The minutes between an order and the next, by the number of orders in a row. The second order
+/// needs no wait, so that a new leader replaces a lost order at once. No hour has five orders,
+/// because Let's Encrypt allows five failures an hour.
 const ORDER_PAUSES: [u32; 7] = [0, 0, 5, 15, 45, 120, 360];
 
-/// How long the leader believes its own check of a name. Then the authority decides, since the leader may be unable to
-/// reach its own public address.
+/// How long the leader believes its own check of a name. Then the authority decides, since the
+/// leader may be unable to reach its own public address.
 const CHECK_GRACE_MIN: Duration = Duration::from_secs(600);
 
 /// Why an attempt ended without a certificate.
@@ -27,8 +27,8 @@ const CHECK_GRACE_MIN: Duration = Duration::from_secs(600);
 pub(super) enum Setback {
     /// The store took no write. That says nothing about the certificate.
     Store,
-    /// The challenge can't be fetched yet. The authority has not been asked to fetch it, so checking again counts
-    /// towards none of its limits.
+    /// The challenge can't be fetched yet. The authority has not been asked to fetch it, so
+    /// checking again counts towards none of its limits.
     Unreachable(String),
     /// The order, if there is one, is still good.
     Passing(String),
@@ -105,8 +105,9 @@ pub(super) fn attempt_at(certificate: &Certificate, settings_changed_at: Timesta
     retry_at.max(due_at).max(if is_paced { next_order_at(certificate) } else { Timestamp(0) })
 }
 
-/// Whether the last order gave a certificate that was in use for a quarter of its life. The next order then begins a
-/// new row. An authority that wants each certificate replaced at once is asked ever more slowly.
+/// Whether the last order gave a certificate that was in use for a quarter of its life. The next
+/// order then begins a new row. An authority that wants each certificate replaced at once is asked
+/// ever more slowly.
 pub(super) fn has_lived(certificate: &Certificate, at: Timestamp) -> bool {
     certificate.issued.as_ref().is_some_and(|issued| {
         let quarter = issued.not_after.since(issued.not_before) / 4;
@@ -120,8 +121,8 @@ fn next_order_at(certificate: &Certificate) -> Timestamp {
     certificate.ordered_at.plus(MINUTE * ORDER_PAUSES[row])
 }
 
-/// Whether the leader's own check may still hold the order back. It may until the next order is allowed, so a name
-/// that is corrected never waits for a pause to end.
+/// Whether the leader's own check may still hold the order back. It may until the next order is
+/// allowed, so a name that is corrected never waits for a pause to end.
 pub(super) fn heeds_check(certificate: &Certificate, now: Timestamp) -> bool {
     now < next_order_at(certificate).max(certificate.ordered_at.plus(CHECK_GRACE_MIN))
 }
@@ -162,7 +163,8 @@ pub(super) fn record(
     certificate.trouble = Some(Trouble { message, since, last_at: now, retry_at });
 }
 
-/// The moment of renewal within the authority's window. The serial number chooses it, so that all leaders agree.
+/// The moment of renewal within the authority's window. The serial number chooses it, so that all
+/// leaders agree.
 pub(super) fn moment_in(issued: &Issued, start: Timestamp, end: Timestamp) -> Timestamp {
     let draw = u32::from(shoal_transport::ca::sha256(issued.serial.as_bytes())[0]);
     // However late the window is, time must remain to get over a failure.

@@ -47,7 +47,8 @@ pub(crate) async fn rotate(
     }
 }
 
-/// A warning for each host that has a secret's certificate now, while one that was ordered for it has not expired.
+/// A warning for each host that has a secret's certificate now, while one that was ordered for it
+/// has not expired.
 fn left_behind(state: &State, now: Timestamp) -> Vec<String> {
     let own =
         state.certificates().filter(|stored| matches!(stored.source, CertificateSource::Secret(_)));
@@ -169,7 +170,8 @@ fn exposed(stored: &Certificate, now: Timestamp) -> Certificate {
     certificate
 }
 
-/// The account stays, with a new key. Its binding, its limits and the CAA records that name it are then still good.
+/// The account stays, with a new key. Its binding, its limits and the CAA records that name it are
+/// then still good.
 async fn rotate_account(context: &Context, state: &State) -> Result<Vec<String>, Failure> {
     let Some(issuers) = state.issuers() else { return Ok(Vec::new()) };
     let Some(account) = &issuers.account else { return Ok(Vec::new()) };
@@ -195,7 +197,8 @@ async fn rotate_account(context: &Context, state: &State) -> Result<Vec<String>,
     Ok(Vec::from_iter(warning))
 }
 
-/// The account's new key, as PKCS#8 DER. `None`: the authority takes none, and the old one is worth nothing any more.
+/// The account's new key, as PKCS#8 DER. `None`: the authority takes none, and the old one is worth
+/// nothing any more.
 async fn change_key(web: &Web, stored: &Account) -> Result<Option<Vec<u8>>, Error> {
     let builder = instant_acme::Account::builder_with_http(Box::new(web.clone()));
     let key = PrivatePkcs8KeyDer::from(stored.key_der.0.clone());
@@ -212,7 +215,8 @@ async fn change_key(web: &Web, stored: &Account) -> Result<Option<Vec<u8>>, Erro
     if disowns(web, stored).await { Ok(None) } else { Err(err) }
 }
 
-/// Stores `next` in the place of `old`. An account that somebody else has stored meanwhile is not forgotten.
+/// Stores `next` in the place of `old`. An account that somebody else has stored meanwhile is not
+/// forgotten.
 pub(super) async fn replace_account(
     context: &Context,
     old: &Account,

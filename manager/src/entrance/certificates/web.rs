@@ -27,7 +27,8 @@ type AnyError = Box<dyn Error + Send + Sync>;
 #[derive(Clone)]
 pub(super) struct Web {
     pub(super) client: Arc<Client>,
-    /// The seconds in the `Retry-After` of the last refusal, which the ACME library does not pass on.
+    /// The seconds in the `Retry-After` of the last refusal, which the ACME library does not pass
+    /// on.
     asked_wait: Arc<AtomicU64>,
 }
 
@@ -80,7 +81,8 @@ impl HttpClient for Web {
                 .headers
                 .remove(RETRY_AFTER)
                 .and_then(|header| retry_after_seconds(header.to_str().ok()?));
-            // The library adds the value to the time without a check, so it only gets a bounded one.
+            // The library adds the value to the time without a check, so it only gets a bounded
+            // one.
             let wait = wait.map(|seconds| seconds.min(30 * 24 * 3600));
             parts
                 .headers
@@ -119,8 +121,8 @@ pub(super) enum CheckError {
     Silent { addresses: String },
 }
 
-/// Fetches a challenge from each address of the host, as the authority will. An address that does not answer is
-/// forgiven if another does: the leader may lack IPv6, and authorities fall back too.
+/// Fetches a challenge from each address of the host, as the authority will. An address that does
+/// not answer is forgiven if another does: the leader may lack IPv6, and authorities fall back too.
 pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), CheckError> {
     let found = timeout(CHECK_TIMEOUT * 2, tokio::net::lookup_host((host, 80))).await;
     let found = found.ok().and_then(Result::ok).into_iter().flatten();

@@ -1,18 +1,20 @@
 //! Decides whether a host lives on the certificate of a wildcard route. These functions do no I/O.
 //!
-//! Such a host holds a copy of that certificate. So it is still served after the wildcard's route is gone, until it has
-//! ordered one of its own.
+//! Such a host holds a copy of that certificate. So it is still served after the wildcard's route
+//! is gone, until it has ordered one of its own.
 
 use super::plan;
 use shoal_model::Timestamp;
 use shoal_model::certificate::{AcmeSettings, Certificate, CertificateSource, Issued, Trouble};
 use std::time::Duration;
 
-/// A host waits for a wildcard's first certificate through this many orders. Later ones come only after pauses.
+/// A host waits for a wildcard's first certificate through this many orders. Later ones come only
+/// after pauses.
 const AWAITED_ORDERS_MAX: u32 = 2;
 
-/// A host also waits while the wildcard's order is tried again within this time of its first failure. Otherwise one lost
-/// request would cost an order for every name below the wildcard, and authorities limit those.
+/// A host also waits while the wildcard's order is tried again within this time of its first
+/// failure. Otherwise one lost request would cost an order for every name below the wildcard, and
+/// authorities limit those.
 const AWAITED_TROUBLE_MAX: Duration = Duration::from_secs(15);
 
 /// The wildcard that would cover `host`.
@@ -21,7 +23,8 @@ pub(super) fn above(host: &str) -> Option<String> {
     (first != "*").then(|| format!("*.{parent}"))
 }
 
-/// Whether the host orders nothing, because of a wildcard that a route needs. Both objects may not exist yet.
+/// Whether the host orders nothing, because of a wildcard that a route needs. Both objects may not
+/// exist yet.
 ///
 /// A host keeps a certificate of its own until that is due, and finishes an order that goes well.
 pub(super) fn is_relied_on(
@@ -36,7 +39,8 @@ pub(super) fn is_relied_on(
     });
     let wildcard = wildcard.filter(|wildcard| wildcard.source == source);
     let issued = wildcard.and_then(|wildcard| wildcard.issued.as_ref());
-    // Every renewal is due by five sixths of the life. The last sixth is the host's time to get its own.
+    // Every renewal is due by five sixths of the life. The last sixth is the host's time to get its
+    // own.
     let lasts = issued.filter(|issued| issued.source == source).is_some_and(|issued| {
         issued.not_after.since(now) > issued.not_after.since(issued.not_before) / 6
     });
@@ -51,8 +55,8 @@ fn is_brief(trouble: &Trouble) -> bool {
     trouble.retry_at.is_some_and(|at| at.since(trouble.since) <= AWAITED_TROUBLE_MAX)
 }
 
-/// The copy of the wildcard's certificate that the host should serve, if any. A host without any certificate takes it
-/// even while it orders its own.
+/// The copy of the wildcard's certificate that the host should serve, if any. A host without any
+/// certificate takes it even while it orders its own.
 pub(super) fn copy(
     wildcard: &Certificate,
     host: Option<&Certificate>,

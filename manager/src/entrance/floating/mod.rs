@@ -1,8 +1,9 @@
 //! The leader's loop for floating addresses. `shoal_rules::entrance::floating` makes its decisions.
 //!
-//! While there is an address, each ingress node gets its orders once a second, and at once when they change. Before each
-//! order the leader makes sure that it still leads, so a holder can take any order as a confirmation. A new holder is
-//! stored before any node or provider hears of it. `provider` makes the calls to Hetzner and to hooks.
+//! While there is an address, each ingress node gets its orders once a second, and at once when
+//! they change. Before each order the leader makes sure that it still leads, so a holder can take
+//! any order as a confirmation. A new holder is stored before any node or provider hears of it.
+//! `provider` makes the calls to Hetzner and to hooks.
 
 mod provider;
 
@@ -32,7 +33,8 @@ use tokio::time::Instant;
 
 /// A node that has failed to take an address is not chosen again for this long.
 const SHUN_FOR: Duration = Duration::from_secs(30);
-/// The pauses after a failed call of a provider. The first is also the least time between any two calls for an address.
+/// The pauses after a failed call of a provider. The first is also the least time between any two
+/// calls for an address.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// How often Hetzner is asked whether an address is still where it belongs.
@@ -192,7 +194,8 @@ impl FloatingLoop {
                 pass.wake_after(contact.repeat_at - now);
                 continue;
             }
-            // What a node has said of an address is void once it is told to take it, or to put it elsewhere.
+            // What a node has said of an address is void once it is told to take it, or to put it
+            // elsewhere.
             contact.answers.retain(|address, _| {
                 contact.sent.get(address).zip(orders.get(address)).is_some_and(|(old, new)| {
                     old.place == new.place && (old.role.has_address() || !new.role.has_address())

@@ -181,7 +181,8 @@ impl Assignment {
         let headers = [(CONTENT_TYPE, "application/json")];
         let request = Request { method: &method, headers: &headers, payload: &payload };
         let answer = timeout(HOOK_TIMEOUT, client.once(&url, request, secret)).await;
-        // The outermost error of a connection names the URL's path, which may be the hook's only secret.
+        // The outermost error of a connection names the URL's path, which may be the hook's only
+        // secret.
         let response = answer.map_err(|_| unreachable("no answer".to_owned()))?.map_err(|err| {
             unreachable(std::error::Error::source(&err).map(chain).unwrap_or_default())
         })?;
@@ -196,8 +197,8 @@ impl Assignment {
     }
 }
 
-/// The id of the server that has the first of these addresses. Two private networks may use one address, so a server
-/// counts only if it is the only one with it.
+/// The id of the server that has the first of these addresses. Two private networks may use one
+/// address, so a server counts only if it is the only one with it.
 fn server_with(servers: &[Value], addresses: &[IpAddr]) -> Option<u64> {
     let has = |server: &Value, address: IpAddr| {
         let public = ["ipv4", "ipv6"].map(|family| &server["public_net"][family]);

@@ -87,7 +87,8 @@ impl Attempt {
         Ok(found)
     }
 
-    /// A name that never had a zone is somebody else's business. One whose zone is lost has records that no longer follow.
+    /// A name that never had a zone is somebody else's business. One whose zone is lost has records
+    /// that no longer follow.
     async fn settle_outside(&self, err: ProviderError) -> Result<(), Setback> {
         let now = self.context.clock.now();
         let decide = |state: &State, name: &mut DnsName| {

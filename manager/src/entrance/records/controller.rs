@@ -1,4 +1,5 @@
-//! The leader's loop: it follows the routes and the nodes in service, and starts the attempts that are due.
+//! The leader's loop: it follows the routes and the nodes in service, and starts the attempts that
+//! are due.
 
 use super::attempt::{Attempt, Setback};
 use crate::context::Context;
@@ -19,9 +20,11 @@ use tokio::time::Instant;
 /// Maximum number of names that are worked on at once.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The least time between two looks that no change has called for. It bounds their cost, however many names there are.
+/// The least time between two looks that no change has called for. It bounds their cost, however
+/// many names there are.
 const REVIEW_SPACING: Duration = Duration::from_secs(10);
-/// How often such a look is due for a name that is in order or in no zone, and for one that the user is about to mend.
+/// How often such a look is due for a name that is in order or in no zone, and for one that the
+/// user is about to mend.
 const REVIEW_PERIOD: Duration = Duration::from_secs(300);
 const TAKEN_REVIEW_PERIOD: Duration = Duration::from_secs(30);
 
@@ -37,7 +40,8 @@ pub(crate) struct RecordController {
     attempts: Jobs<DnsNameId, Result<(), Setback>>,
     /// The last attempt at each name in this term.
     tried: BTreeMap<DnsNameId, Tried>,
-    /// The names whose last look may no longer hold, as after a change of the provider or its token.
+    /// The names whose last look may no longer hold, as after a change of the provider or its
+    /// token.
     doubted: BTreeSet<DnsNameId>,
     next_review: Instant,
 }
@@ -116,7 +120,8 @@ impl Reconciler for RecordController {
         if pass.actions.is_empty() {
             self.start_due(state, settings, now.wall, &mut pass);
         } else {
-            // A name whose route has returned must not lose its records, so attempts begin only after these writes.
+            // A name whose route has returned must not lose its records, so attempts begin only
+            // after these writes.
             pass.wake_after(Duration::ZERO);
         }
         pass

@@ -1,8 +1,9 @@
-//! Moves running tasks to better nodes: on request, for `--rebalance auto`, and where they break a rule of `--near` or
-//! `--apart`.
+//! Moves running tasks to better nodes: on request, for `--rebalance auto`, and where they break a
+//! rule of `--near` or `--apart`.
 //!
-//! The whole cluster has one move at a time, which its service records, so that any leader finishes it. A task is never
-//! stopped before its successor has proved itself. Without a service that asks for any of this, nothing is looked at.
+//! The whole cluster has one move at a time, which its service records, so that any leader finishes
+//! it. A task is never stopped before its successor has proved itself. Without a service that asks
+//! for any of this, nothing is looked at.
 
 mod moves;
 mod search;
@@ -21,8 +22,8 @@ use std::time::Duration;
 /// The least time between two sweeps, however often the store changes.
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 
-/// How many pairs of a service and a node one pass compares. A longer sweep goes on after [`SWEEP_PAUSE`], so that
-/// waiting tasks get their nodes in between.
+/// How many pairs of a service and a node one pass compares. A longer sweep goes on after
+/// [`SWEEP_PAUSE`], so that waiting tasks get their nodes in between.
 const PAIRS_PER_PASS_MAX: usize = 10_000;
 const SWEEP_PAUSE: Duration = Duration::from_millis(10);
 
@@ -37,9 +38,11 @@ pub(super) struct Rebalancer {
     /// When a wait of the last sweep ends.
     alarm: Option<Duration>,
     sweep: Option<Sweep>,
-    /// Since when each sweep has found a move for the service. An imbalance that passes by itself moves nothing.
+    /// Since when each sweep has found a move for the service. An imbalance that passes by itself
+    /// moves nothing.
     uneven_since: BTreeMap<ServiceId, Duration>,
-    /// In a forecast: the services that it has changed. The moves of others are no part of its plan.
+    /// In a forecast: the services that it has changed. The moves of others are no part of its
+    /// plan.
     focus: Option<BTreeSet<ServiceId>>,
 }
 
@@ -130,7 +133,8 @@ impl Rebalancer {
     fn begin(&mut self, state: &State, now: Duration) -> Option<Sweep> {
         self.next_sweep().filter(|at| *at <= now)?;
         (self.is_stale, self.swept_at, self.alarm) = (false, Some(now), None);
-        // A rule binds the service that it names too, whose tasks may be the only ones that can move.
+        // A rule binds the service that it names too, whose tasks may be the only ones that can
+        // move.
         let named = |service: &Service| {
             let rules = state.relations(service).into_iter().filter(|relation| relation.is_rule());
             rules
@@ -168,8 +172,8 @@ impl Rebalancer {
         self.alarm = self.alarm.into_iter().chain(wait.map(|it| now.elapsed + it)).min();
     }
 
-    /// The service's next move. A broken placement rule has a shorter grace period than an imbalance. A user's request
-    /// waits only until the nodes are stable.
+    /// The service's next move. A broken placement rule has a shorter grace period than an
+    /// imbalance. A user's request waits only until the nodes are stable.
     fn find(
         &mut self,
         cluster: &Cluster,
@@ -198,7 +202,8 @@ impl Rebalancer {
         if left.is_zero() { found } else { Finding::Later(left) }
     }
 
-    /// Begins the best move. Requests end together, because a move of one service can make room for another's.
+    /// Begins the best move. Requests end together, because a move of one service can make room for
+    /// another's.
     fn conclude(
         &mut self,
         cluster: &Cluster,

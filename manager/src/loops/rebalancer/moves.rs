@@ -12,13 +12,15 @@ use shoal_scheduler::{Relation, Relief};
 use shoal_store::{State, holds_node};
 use std::time::Duration;
 
-/// A new task that comes no closer to serving for this long is given up, unless `--update-deadline` is longer.
+/// A new task that comes no closer to serving for this long is given up, unless `--update-deadline`
+/// is longer.
 const STALL_MAX: Duration = Duration::from_secs(600);
 
 /// The time for the verdict about a silent node to reach the store.
 const VERDICT_DELAY: Duration = Duration::from_secs(1);
 
-/// The service with another status. It comes first in its entry, so that a stale decision is refused as a whole.
+/// The service with another status. It comes first in its entry, so that a stale decision is
+/// refused as a whole.
 pub(super) fn recorded(service: &Service, rebalance: Rebalance) -> StoreAction {
     StoreAction::Update(Object::Service(Box::new(Service { rebalance, ..service.clone() })))
 }
@@ -38,7 +40,8 @@ pub(super) fn begin(
     let Some(new) = task_for_slot(state, service, old.slot, now, ids) else {
         return vec![failed(service, "the spec of the new task is too large".to_owned(), now.wall)];
     };
-    // A watched task is not repaired by its node, and takes connections only once its program listens.
+    // A watched task is not repaired by its node, and takes connections only once its program
+    // listens.
     let new = Task { monitor_ns: Some(service.window_ns()), ..new };
     let current = Some(Move { old: old.id, new: new.id, to: relief.to });
     vec![
@@ -47,8 +50,8 @@ pub(super) fn begin(
     ]
 }
 
-/// Takes the next step of the service's move. `led_for` is the time for which this leader has led. It is `None` in a
-/// forecast, where no node dies unseen.
+/// Takes the next step of the service's move. `led_for` is the time for which this leader has led.
+/// It is `None` in a forecast, where no node dies unseen.
 pub(super) fn advance(
     state: &State,
     service: &Service,
@@ -66,7 +69,8 @@ pub(super) fn advance(
         recorded(service, Rebalance { current: None, moved, ..service.rebalance.clone() })
     };
     if state.move_on_trial(service).is_none() {
-        // The old task was stopped, by this move or by anything else. The orchestrator is in charge of the slot again.
+        // The old task was stopped, by this move or by anything else. The orchestrator is in charge
+        // of the slot again.
         if !old.is_some_and(|task| holds_node(task) && !is_on_down_node(state, task)) {
             pass.actions.push(ended(new.is_some().into()));
         }
@@ -119,12 +123,13 @@ fn proof_left(
     if holds_node(new) && !node.is_some_and(|node| Relation::counts(node)) {
         return Err(MoveError::NodeLost);
     }
-    // The last report of a silent node proves nothing, so the old task stays until the node answers again.
+    // The last report of a silent node proves nothing, so the old task stays until the node answers
+    // again.
     let is_node_ready = node.is_some_and(|node| node.status.state == NodeState::Ready);
     let probation = probation_left(state, service, new, now).map(|left| {
         let Some(led_for) = led_for else { return left };
-        // A node that has died still counts as ready for this long. Only after this time is it certain that the node
-        // was alive at the end of the probation.
+        // A node that has died still counts as ready for this long. Only after this time is it
+        // certain that the node was alive at the end of the probation.
         let blindness = (state.heartbeats().down_limit + VERDICT_DELAY).min(STALL_MAX);
         let passed = now.age(new.meta.updated_at).saturating_sub(service.rollout().probation());
         left.saturating_add(blindness.saturating_sub(passed.min(led_for)))

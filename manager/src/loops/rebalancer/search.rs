@@ -69,7 +69,8 @@ pub(super) fn find(
         followers: &state.relations_to(service, AffinityKind::Near),
         for_rules_only: mandate == Mandate::Rules,
     };
-    // The record of a node changes when it returns, is activated or gets other labels, and never by a heartbeat.
+    // The record of a node changes when it returns, is activated or gets other labels, and never by
+    // a heartbeat.
     let grace = mandate.grace(service);
     let left = |node: &Node| grace.saturating_sub(now.since(node.meta.updated_at));
     let Some(best) = best_move(cluster, levelling, now, |_| true) else { return Finding::Level };

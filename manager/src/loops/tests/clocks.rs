@@ -1,4 +1,5 @@
-//! A wall clock that is set: nothing is stopped or deleted early, and no short wait lasts for a day.
+//! A wall clock that is set: nothing is stopped or deleted early, and no short wait lasts for a
+//! day.
 
 use super::scripts::step;
 use super::world::World;
@@ -9,8 +10,8 @@ pub(super) const DAY_S: i64 = 24 * 3_600;
 /// The ways in which the leader's clock changes, as lines of a script.
 const JUMPS: [&str; 4] = ["ahead", "behind", "ahead; behind", "behind; ahead"];
 
-/// Plays a script whose lines end with `;`. `ahead` and `behind` set the clock by a day, and `elect ahead` lets a
-/// manager take over whose clock is a day ahead.
+/// Plays a script whose lines end with `;`. `ahead` and `behind` set the clock by a day, and
+/// `elect ahead` lets a manager take over whose clock is a day ahead.
 fn play(script: &str) -> World {
     println!("{script}");
     let mut world = World::new();

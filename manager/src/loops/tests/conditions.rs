@@ -23,13 +23,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs a script with the steps of [`step`] on the nodes `a`, `b` and `c`, and these: `! KIND:NAME:SEVERITY…` compares all
-/// conditions, and `says TEXT` the first one's texts and command. `quotes TEXT` wants the text in its quote alone.
-/// `ended KIND TEXT` wants the text in what an alert would say about the end of the last condition of that kind.
-/// `never` checks that none was ever stored. `skip SECONDS`
-/// jumps, `managers NODE…` names the members (with `-` before one that is silent, and `?` before one without a vote),
-/// `suspects NODE PEER…`, `oom SERVICE`,
-/// `hostname NODE NAME`, `starved NODE`, and `refusing HOST` for an authority that gives no certificate.
+/// Runs a script with the steps of [`step`] on the nodes `a`, `b` and `c`, and these:
+/// `! KIND:NAME:SEVERITY…` compares all conditions, and `says TEXT` the first one's texts and
+/// command. `quotes TEXT` wants the text in its quote alone. `ended KIND TEXT` wants the text in
+/// what an alert would say about the end of the last condition of that kind. `never` checks that
+/// none was ever stored. `skip SECONDS` jumps, `managers NODE…` names the members (with `-` before
+/// one that is silent, and `?` before one without a vote), `suspects NODE PEER…`, `oom SERVICE`,
+/// `hostname NODE NAME`, `starved NODE`, and `refusing HOST` for an authority that gives no
+/// certificate.
 pub(super) fn check(script: &str) -> World {
     let mut world = World::new();
     let memory = Arc::new(Mutex::new(Memory::default()));
@@ -158,8 +159,9 @@ fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
     true
 }
 
-/// `route SERVICE` gives it a route with TLS, and makes `a` and `b` the ingress nodes. `outage SERVICE new|old|none` is
-/// what the proxy of `a` finds, and `closed NODE PORT firewall|proxy|none` what the checks of ports do.
+/// `route SERVICE` gives it a route with TLS, and makes `a` and `b` the ingress nodes.
+/// `outage SERVICE new|old|none` is what the proxy of `a` finds, and
+/// `closed NODE PORT firewall|proxy|none` what the checks of ports do.
 fn route_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
     match *words {
         ["route", name] => {

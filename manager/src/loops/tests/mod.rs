@@ -1,4 +1,5 @@
-//! The loops against a small world: a state, real reconcilers, and agents that follow their assignments.
+//! The loops against a small world: a state, real reconcilers, and agents that follow their
+//! assignments.
 
 mod backups;
 mod canary;

@@ -16,7 +16,8 @@ fn running(world: &World) -> Vec<TaskId> {
     world.running().map(|task| task.id).collect()
 }
 
-/// After `outage` the very same tasks run as after `setup`, and the store has no trace of any other.
+/// After `outage` the very same tasks run as after `setup`, and the store has no trace of any
+/// other.
 fn check_unharmed(setup: &str, outage: &str) {
     let mut world = World::new();
     play(&mut world, setup);

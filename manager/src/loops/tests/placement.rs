@@ -31,8 +31,9 @@ use std::time::Duration;
 /// `web` has four tasks on `a`, and `b` has just come back.
 const LOPSIDED: &str = "node a\nnode b\nservice web 4\nkill b\nwait 4\nheal b\non web a:4";
 
-/// Plays the steps of [`step`], and `set NAME [near=SERVICE] [apart=SERVICE] [auto]`, `rebalance NAME…`, `skip SECONDS`,
-/// `on NAME NODE:TASKS…` (the wanted ones), `moved NAME N`, `requested NAME true|false` and `explain NAME TEXT`.
+/// Plays the steps of [`step`], and `set NAME [near=SERVICE] [apart=SERVICE] [auto]`,
+/// `rebalance NAME…`, `skip SECONDS`, `on NAME NODE:TASKS…` (the wanted ones), `moved NAME N`,
+/// `requested NAME true|false` and `explain NAME TEXT`.
 fn play(world: &mut World, script: &str) {
     for line in script.lines().map(str::trim) {
         match line.split_whitespace().collect::<Vec<_>>()[..] {

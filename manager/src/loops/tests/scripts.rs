@@ -17,13 +17,16 @@ use std::time::Duration;
 
 /// Runs a script.
 ///
-/// `node NAME [key=value]`, `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|shutdown|boot|forget|full|roomy NODE`, `label NODE KEY VALUE`,
-/// `service NAME REPLICAS|global [options]`, `scale NAME N`, `update NAME [options]`, `delete NAME`, `sick NAME STATE`,
-/// `well NAME`, `fail|reject|complete NAME.SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`,
-/// `leader` (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
-/// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node has applied), `leases NETWORK LEASES`, `addresses NETWORK N`,
-/// `= TASKS`, `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update), `runs NAME STATES`, `containers N`,
-/// and those of [`volume_step`].
+/// `node NAME [key=value]`,
+/// `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|shutdown|boot|forget|full|roomy NODE`,
+/// `label NODE KEY VALUE`, `service NAME REPLICAS|global [options]`, `scale NAME N`,
+/// `update NAME [options]`, `delete NAME`, `sick NAME STATE`, `well NAME`,
+/// `fail|reject|complete NAME.SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`, `leader`
+/// (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
+/// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node
+/// has applied), `leases NETWORK LEASES`, `addresses NETWORK N`, `= TASKS`,
+/// `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update),
+/// `runs NAME STATES`, `containers N`, and those of [`volume_step`].
 pub(super) fn check(script: &str) {
     let mut world = World::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {

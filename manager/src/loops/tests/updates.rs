@@ -8,7 +8,8 @@ use shoal_model::service::UpdateStatus;
 use shoal_model::spec::NodeNetwork;
 use std::time::Duration;
 
-/// Every combination of order, parallelism, failure action and shortage, as `service` lines for three nodes.
+/// Every combination of order, parallelism, failure action and shortage, as `service` lines for
+/// three nodes.
 fn services() -> Vec<String> {
     let choices: [&[&str]; 6] = [
         &["2", "4", "global"],

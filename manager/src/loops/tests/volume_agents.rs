@@ -1,7 +1,7 @@
 //! The part of each host that follows orders about volumes, and the data as it really is.
 //!
-//! Each container writes a new, higher row with every tick, so a volume's data is just its last row. A host takes one step
-//! with each tick, which lets faults fall between any two steps.
+//! Each container writes a new, higher row with every tick, so a volume's data is just its last
+//! row. A host takes one step with each tick, which lets faults fall between any two steps.
 
 use super::world::{Host, World};
 use crate::claims::volume_reports;

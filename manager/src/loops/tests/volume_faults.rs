@@ -1,5 +1,6 @@
-//! Random commands, faults and new leaders. The world checks after each entry that a slot has one writer and that the store's
-//! invariants hold, and with each tick that only the holder writes, and only to the newest data of the present epoch.
+//! Random commands, faults and new leaders. The world checks after each entry that a slot has one
+//! writer and that the store's invariants hold, and with each tick that only the holder writes, and
+//! only to the newest data of the present epoch.
 
 use super::scripts::step;
 use super::volume_steps::{command, find, show};
@@ -88,7 +89,8 @@ fn simulate(seed: u64, seen: &mut BTreeSet<&'static str>) {
     }
     NODES.iter().for_each(|node| attempt(&mut world, &format!("heal {node}")));
     play(&mut world, "wait 5");
-    // The only state that waits for the user: a switch was replaced by an operation that has failed.
+    // The only state that waits for the user: a switch was replaced by an operation that has
+    // failed.
     if find(&world, "data").status.awaits_data {
         play(&mut world, "restore data;wait 2");
     }

@@ -1,4 +1,5 @@
-//! Moves, copies, failover and backups. The hosts of the world check that no task gets old data or none.
+//! Moves, copies, failover and backups. The hosts of the world check that no task gets old data or
+//! none.
 
 use super::scripts::{check, step};
 use super::world::World;

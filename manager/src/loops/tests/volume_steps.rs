@@ -20,9 +20,10 @@ use shoal_rules::volumes::failover;
 use shoal_rules::{Failure, IdSource as _, secret};
 use std::time::Duration;
 
-/// `btrfs NODE`, `slow|quick|broken|mended|damaged|sound NODE`, `volume NAME = STATE`, `problem|outcome NAME TEXT`, `backups N`,
-/// `stalled NAME`, `armed NAME yes|TEXT`, `instant NAME NAME` (their failover took the same), the steps
-/// of [`command`], and `no COMMAND : TEXT` for one that is refused. False: it is none of these.
+/// `btrfs NODE`, `slow|quick|broken|mended|damaged|sound NODE`, `volume NAME = STATE`,
+/// `problem|outcome NAME TEXT`, `backups N`, `stalled NAME`, `armed NAME yes|TEXT`,
+/// `instant NAME NAME` (their failover took the same), the steps of [`command`], and
+/// `no COMMAND : TEXT` for one that is refused. False: it is none of these.
 pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool {
     match words {
         ["btrfs", name] => world.change_node(name, |node| {
@@ -80,9 +81,10 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
     true
 }
 
-/// `move|failover|restore|reset NAME [NODE]`, with the word that a silent holder is off unless NODE is `unsure`, and perhaps `force`;
-/// `cancel NAME`; `apart NAME`; `acknowledge NAME`;
-/// `copies NAME N [FAILOVER_SECONDS]`; `secret`; `schedule NAME SECONDS`; `backup NAME`; `restore-new NAME NODE`.
+/// `move|failover|restore|reset NAME [NODE]`, with the word that a silent holder is off unless NODE
+/// is `unsure`, and perhaps `force`; `cancel NAME`; `apart NAME`; `acknowledge NAME`;
+/// `copies NAME N [FAILOVER_SECONDS]`; `secret`; `schedule NAME SECONDS`; `backup NAME`;
+/// `restore-new NAME NODE`.
 pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreAction>, Failure>> {
     let state = &world.state;
     let now = world.wall();
@@ -168,7 +170,8 @@ pub(super) fn find(world: &World, text: &str) -> Volume {
     )
 }
 
-/// Holder and epoch, the step, `+NODE` for a copy and `-NODE:FATE` for former data, each with `?` while unfinished.
+/// Holder and epoch, the step, `+NODE` for a copy and `-NODE:FATE` for former data, each with `?`
+/// while unfinished.
 pub(super) fn show(world: &World, name: &str) -> String {
     let Volume { node_id, epoch, status, .. } = find(world, name);
     let node = |id| world.state.node_name(id);

@@ -1,4 +1,5 @@
-//! A world of one state, the real reconcilers, and hosts whose containers are followed as they really are.
+//! A world of one state, the real reconcilers, and hosts whose containers are followed as they
+//! really are.
 
 use super::volume_agents::VolumeAgents;
 use crate::judgements::Judgements;
@@ -253,7 +254,8 @@ impl World {
             let next = match (task.desired > TaskState::Running, task.status.state) {
                 (true, _) if runs && self.stuck.contains(&node_id) => continue,
                 (true, _) => TaskState::Shutdown,
-                // An image that can't be pulled shows before the start, a program that fails does not.
+                // An image that can't be pulled shows before the start, a program that fails does
+                // not.
                 (false, _) if task.desired == TaskState::Ready => {
                     match self.sick.get(&task.service_id) {
                         Some(TaskState::Rejected) => TaskState::Rejected,
@@ -415,7 +417,8 @@ impl World {
         self.now
     }
 
-    /// A slot of a `stop` service never really runs twice, and no service twice on hosts that are heard.
+    /// A slot of a `stop` service never really runs twice, and no service twice on hosts that are
+    /// heard.
     fn check_reality(&self) {
         let mut running: BTreeMap<(ServiceId, u64), Vec<TaskId>> = BTreeMap::new();
         for task_id in self.containers.keys() {
@@ -608,7 +611,8 @@ impl World {
         format!("{}.{}", task.service_name, task.slot)
     }
 
-    /// The tasks that are wanted, by name: `web.1@a`, `web.2@-` without a node; its state if it does not run.
+    /// The tasks that are wanted, by name: `web.1@a`, `web.2@-` without a node; its state if it
+    /// does not run.
     pub(super) fn show(&self) -> String {
         let mut shown: Vec<String> = self
             .state

@@ -1,5 +1,6 @@
-//! When a backup is wanted, and how it has ended. One write marks a time as handled and asks for its backup, so no two
-//! leaders act on the same time. The same write asks the other volumes of the group for a backup with the same id.
+//! When a backup is wanted, and how it has ended. One write marks a time as handled and asks for
+//! its backup, so no two leaders act on the same time. The same write asks the other volumes of the
+//! group for a backup with the same id.
 
 use super::inputs::Inputs;
 use shoal_model::command::{Object, StoreAction};
@@ -17,21 +18,25 @@ use std::time::Duration;
 /// A holder that is down may be making the backup all the same, so it is waited for this long.
 const HOLDER_GRACE: Duration = Duration::from_secs(60);
 
-/// Bounds of the wait after a failed backup. It is as long as the backup is overdue, and so doubles.
+/// Bounds of the wait after a failed backup. It is as long as the backup is overdue, and so
+/// doubles.
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
-/// The first backup of a declaration begins when a task has served for this long, and is tried again this soon.
+/// The first backup of a declaration begins when a task has served for this long, and is tried
+/// again this soon.
 const FIRST_WAIT: Duration = Duration::from_secs(3);
 /// For this long after it, an empty backup is repeated if the task has filled the volume meanwhile.
 const FIRST_FILLING_MAX: Duration = Duration::from_secs(600);
 /// The disk space that an empty volume can take for its directories.
 const EMPTY_BYTES_MAX: u64 = 64 << 10;
 
-/// Restored data is backed up after this time, in which a wrong restore can be undone without leaving a backup of it.
+/// Restored data is backed up after this time, in which a wrong restore can be undone without
+/// leaving a backup of it.
 const RESTORED_WAIT: Duration = Duration::from_secs(300);
 
-/// The longest that a backup waits for that of another volume of its group, which may hang, before it goes alone.
+/// The longest that a backup waits for that of another volume of its group, which may hang, before
+/// it goes alone.
 const GROUP_GRACE: Duration = Duration::from_secs(300);
 
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
@@ -52,7 +57,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     }
 }
 
-/// Adds to the actions of a pass: each backup that they begin is also wanted of the other volumes of its group.
+/// Adds to the actions of a pass: each backup that they begin is also wanted of the other volumes
+/// of its group.
 pub(super) fn take_groups_along(inputs: &Inputs<'_>, actions: &mut Vec<StoreAction>) {
     let is_idle = |volume: &Volume| volume.status.backups.wanted.is_none();
     let mut ids = BTreeMap::new();
@@ -97,7 +103,8 @@ fn want(volume: &mut Volume, id: OperationId, now: Timestamp) {
 /// A job that a node has reported to be over, and how it has ended.
 type Ended<T> = (OperationId, Result<T, ReportedError>);
 
-/// The end of the holder's job `id` in the repository: what the holder has `reported`, or why it never will.
+/// The end of the holder's job `id` in the repository: what the holder has `reported`, or why it
+/// never will.
 pub(super) fn outcome<T: Clone>(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -195,7 +202,8 @@ fn scheduled_after(policy: &BackupPolicy, time: Timestamp) -> Option<Timestamp> 
     policy.schedule.as_ref()?.next_after(time)
 }
 
-/// When restored or adopted data is due. Until then, the newest backup holds the data that the user has rejected.
+/// When restored or adopted data is due. Until then, the newest backup holds the data that the user
+/// has rejected.
 fn time_after_restore(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -212,7 +220,8 @@ fn time_after_restore(
         .then(|| replaced_at.plus(RESTORED_WAIT))
 }
 
-/// When the first backup of a declaration is due. A command that turns backups on asks for the first one itself.
+/// When the first backup of a declaration is due. A command that turns backups on asks for the
+/// first one itself.
 fn first_time(inputs: &Inputs<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Timestamp> {
     let declared = volume.declared.backup.as_ref()?;
     if declared.repository.location != policy.repository.location
@@ -239,7 +248,8 @@ fn first_time(inputs: &Inputs<'_>, volume: &Volume, policy: &BackupPolicy) -> Op
     Some(settled_at(inputs, volume, policy)?.plus(FIRST_WAIT)).max(retry)
 }
 
-/// Since when the volume is worth a first backup. `None`: its tasks are still starting, or a command needs one.
+/// Since when the volume is worth a first backup. `None`: its tasks are still starting, or a
+/// command needs one.
 fn settled_at(inputs: &Inputs<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Timestamp> {
     let state = inputs.state;
     let serving = state.volume_tasks(volume.id).filter(|task| in_rotation(state, task));

@@ -1,5 +1,5 @@
-//! When a repository is checked. Of the volumes that are backed up to it, one has its holder run the check, and the
-//! others copy the verdict.
+//! When a repository is checked. Of the volumes that are backed up to it, one has its holder run
+//! the check, and the others copy the verdict.
 
 use super::backups::{is_possible, outcome};
 use super::inputs::Inputs;
@@ -44,7 +44,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     volume.status.backups.checks.wanted = Some(inputs.new_id());
 }
 
-/// The other volumes that are backed up to the same repository. Each node may have a folder of its own at one path.
+/// The other volumes that are backed up to the same repository. Each node may have a folder of its
+/// own at one path.
 pub(super) fn sharers<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     let Some(own) = location(volume) else { return Vec::new() };
     let is_folder = matches!(RepositoryLocation::parse(own), Ok(RepositoryLocation::Folder(_)));

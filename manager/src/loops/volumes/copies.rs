@@ -1,5 +1,5 @@
-//! Converts a volume that is to have snapshots, and chooses the nodes of its copies. A whole copy is given up only when
-//! enough others are whole.
+//! Converts a volume that is to have snapshots, and chooses the nodes of its copies. A whole copy
+//! is given up only when enough others are whole.
 
 use super::inputs::Inputs;
 use shoal_model::volume::status::StandbyCopy;
@@ -17,10 +17,12 @@ use shoal_scheduler::platform_matches;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// A node with a whole copy is waited for this long, so that a reboot does not make the holder send everything again.
+/// A node with a whole copy is waited for this long, so that a reboot does not make the holder send
+/// everything again.
 const NODE_GRACE: Duration = Duration::from_secs(600);
 
-/// The wait before a conversion is tried again, and the one after an attempt that has stopped the tasks.
+/// The wait before a conversion is tried again, and the one after an attempt that has stopped the
+/// tasks.
 const CONVERSION_RETRY: Duration = Duration::from_secs(60);
 const CONVERSION_RETRY_AFTER_STOP: Duration = Duration::from_secs(3_600);
 
@@ -39,7 +41,8 @@ enum CopiesProblem {
     TooFewNodes { found: usize, count: usize, why: String },
 }
 
-/// Acts only while the holder says that it has the data: without a holder, the copies are all that there is.
+/// Acts only while the holder says that it has the data: without a holder, the copies are all that
+/// there is.
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     if inputs.is_missing(volume) {
         let name = &volume.name;
@@ -159,8 +162,8 @@ fn choose(
     lack
 }
 
-/// The nodes on which the copies of the volume's group meet, as far as this volume can have one there. They are those of
-/// the member with the most copies, which itself chooses freely.
+/// The nodes on which the copies of the volume's group meet, as far as this volume can have one
+/// there. They are those of the member with the most copies, which itself chooses freely.
 fn meeting_nodes(inputs: &Inputs<'_>, volume: &Volume, good: &[StandbyCopy]) -> Vec<NodeId> {
     let weight =
         |member: &Volume| (member.policy.copies.as_ref().map(|copies| copies.count), member.id);

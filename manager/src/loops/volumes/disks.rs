@@ -1,4 +1,5 @@
-//! Keeps each node's list of stray data in line with what it has found on its disk, and with the records of volumes.
+//! Keeps each node's list of stray data in line with what it has found on its disk, and with the
+//! records of volumes.
 
 use shoal_model::command::StoreAction;
 use shoal_model::volume::found::FoundData;

@@ -1,5 +1,5 @@
-//! Automatic failover: fences the volume's tasks in place, arms it once the holder has acknowledged that, and begins it once
-//! the fence has run out. See docs/explanations/task-model.md.
+//! Automatic failover: fences the volume's tasks in place, arms it once the holder has acknowledged
+//! that, and begins it once the fence has run out. See docs/explanations/task-model.md.
 
 use super::inputs::Inputs;
 use shoal_model::spec::OnPartition;
@@ -15,8 +15,9 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// The task with the fence that its volumes ask for, if it has another.
 ///
-/// The record follows what the node can know. A holder that falls silent before it has acknowledged the fence may run
-/// the task for ever, and a holder that has not learnt that failover was turned off still stops it.
+/// The record follows what the node can know. A holder that falls silent before it has acknowledged
+/// the fence may run the task for ever, and a holder that has not learnt that failover was turned
+/// off still stops it.
 pub(super) fn refenced(inputs: &Inputs<'_>, task: &Task) -> Option<Task> {
     let state = inputs.state;
     let node = state.node(task.node_id?)?;
@@ -75,8 +76,8 @@ pub(super) fn begin(
     begun.collect()
 }
 
-/// Whether no task on the holder runs or will ever start again. A task that is unwanted in the store can't start again,
-/// because its node learns of that before it gets a new lease.
+/// Whether no task on the holder runs or will ever start again. A task that is unwanted in the
+/// store can't start again, because its node learns of that before it gets a new lease.
 fn is_given_up(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
     let state = inputs.state;
     let claimants = state.volume_claimants(volume);

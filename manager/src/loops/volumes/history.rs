@@ -1,4 +1,5 @@
-//! Keeps the record of the backups that a volume has made, against which a restore checks a repository.
+//! Keeps the record of the backups that a volume has made, against which a restore checks a
+//! repository.
 
 use super::inputs::Inputs;
 use shoal_model::volume::DataSource;

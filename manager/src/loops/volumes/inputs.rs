@@ -48,8 +48,8 @@ impl<'a> Inputs<'a> {
         self.state.ready_node(node_id).is_some()
     }
 
-    /// How much of the `grace` period is left for a node that is down. It is zero for a node that was removed, and
-    /// `None` for one that is not down.
+    /// How much of the `grace` period is left for a node that is down. It is zero for a node that
+    /// was removed, and `None` for one that is not down.
     pub(super) fn grace_left(&self, node_id: NodeId, grace: Duration) -> Option<Duration> {
         match self.state.node(node_id) {
             Some(_) => self.down_for.get(&node_id).map(|passed| grace.saturating_sub(*passed)),

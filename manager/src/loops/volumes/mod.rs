@@ -1,7 +1,8 @@
 //! Keeps each volume as its policy and its operation ask.
 //!
-//! A pass changes a copy of the volume in stages, each a pure function, and writes it back if it differs. The loop stops
-//! tasks, and never makes or places one: the orchestrator replaces them, and the scheduler waits for the volume to open.
+//! A pass changes a copy of the volume in stages, each a pure function, and writes it back if it
+//! differs. The loop stops tasks, and never makes or places one: the orchestrator replaces them,
+//! and the scheduler waits for the volume to open.
 
 mod backups;
 mod checks;
@@ -40,7 +41,8 @@ pub(super) struct VolumeLoop {
     dirty: BTreeSet<VolumeId>,
     /// The volumes with an operation. They wait for each other, so each pass looks at all of them.
     busy: BTreeSet<VolumeId>,
-    /// The volumes that ask for copies or snapshots, or are in doubt. A change of any node may matter to them.
+    /// The volumes that ask for copies or snapshots, or are in doubt. A change of any node may
+    /// matter to them.
     copied: BTreeSet<VolumeId>,
     disks: Disks,
     /// When volumes must be looked at again.
@@ -139,7 +141,8 @@ fn set_alarm(
     }
 }
 
-/// Decides about a volume on shared storage, a device or a plugin. It can have one writer, and no more than that.
+/// Decides about a volume on shared storage, a device or a plugin. It can have one writer, and no
+/// more than that.
 fn plan_foreign(inputs: &Inputs<'_>, stored: &Volume) -> Option<StoreAction> {
     let mut volume = stored.clone();
     status::follow_declaration(inputs, &mut volume);

@@ -1,5 +1,5 @@
-//! The steps of an operation. Tasks stop only once the new data is staged, and anything that goes wrong before the switch
-//! gives the operation up, which opens the volume again on its holder.
+//! The steps of an operation. Tasks stop only once the new data is staged, and anything that goes
+//! wrong before the switch gives the operation up, which opens the volume again on its holder.
 
 use super::inputs::Inputs;
 use shoal_model::command::StoreAction;
@@ -16,8 +16,8 @@ use shoal_rules::{Pass, preview};
 use shoal_store::RepositoryError;
 use std::time::Duration;
 
-/// Nodes report their own failures. Without such a report, the final transfer is given up only after this time plus the
-/// time for reading the whole volume from a slow disk.
+/// Nodes report their own failures. Without such a report, the final transfer is given up only
+/// after this time plus the time for reading the whole volume from a slow disk.
 const FINISH_TIME_MIN: Duration = Duration::from_secs(120);
 const SLOW_DISK_BYTES_PER_S: u64 = 10 << 20;
 
@@ -66,7 +66,8 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
         .collect();
     let checked = check(inputs, volume, &others, pass)
         .and_then(|()| check_fellows(inputs, volume, &operation, &fellows, pass));
-    // A pass can be split into several entries. Once one volume has switched, the others must follow.
+    // A pass can be split into several entries. Once one volume has switched, the others must
+    // follow.
     let must_follow =
         may_switch(inputs, volume) && others.iter().any(|other| has_switched(other, &operation));
     if let (Err(err), false) = (checked, must_follow) {
@@ -74,8 +75,8 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
     }
     operation.is_holder_off &= must_follow || !inputs.answers(volume.node_id);
     volume.status.operation = Some(operation.clone());
-    // The store has closed the volume before this pass, so no new task can be assigned after the present ones are
-    // stopped here.
+    // The store has closed the volume before this pass, so no new task can be assigned after the
+    // present ones are stopped here.
     if volume.is_closed() {
         let wanted =
             inputs.state.volume_tasks(volume.id).filter(|task| task.desired <= TaskState::Running);
@@ -124,7 +125,8 @@ fn check(
     check_time(inputs, volume, operation, pass)
 }
 
-/// The operations of one request are given up in the same pass, so that none of them switches without the others.
+/// The operations of one request are given up in the same pass, so that none of them switches
+/// without the others.
 fn check_fellows(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -167,7 +169,8 @@ fn failure(inputs: &Inputs<'_>, volume: &Volume, node_id: NodeId) -> Option<Oper
     }
 }
 
-/// Checks that the nodes can still do their parts. `--node-is-off` is ignored once the holder answers again.
+/// Checks that the nodes can still do their parts. `--node-is-off` is ignored once the holder
+/// answers again.
 fn check_nodes(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -196,8 +199,8 @@ fn check_nodes(
     }
 }
 
-/// No operation goes on once that of a volume beside it has failed. A move must leave none of these behind, and must not
-/// stop tasks that could not start again.
+/// No operation goes on once that of a volume beside it has failed. A move must leave none of these
+/// behind, and must not stop tasks that could not start again.
 fn check_company(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -214,7 +217,8 @@ fn check_company(
     for other in others.iter().filter(|other| other.node_id == volume.node_id && !follows(other)) {
         let ended = other.status.last_operation.as_ref().filter(|it| it.at >= operation.started_at);
         let why = ended.and_then(|operation| operation.error.as_ref());
-        // With `--force` the user replaces volumes one after the other, so one that has not begun is no obstacle.
+        // With `--force` the user replaces volumes one after the other, so one that has not begun
+        // is no obstacle.
         if is_move || why.is_some() {
             return Err(stays(other, why));
         }
@@ -286,8 +290,8 @@ fn note_failover(inputs: &Inputs<'_>, volume: &mut Volume, operation: &Operation
         Some(PastFailover { at: inputs.now, from: volume.node_id, as_of });
 }
 
-/// The tasks of a holder that is off are given up only now, so that an operation which fails never lets a new task start
-/// beside one of them.
+/// The tasks of a holder that is off are given up only now, so that an operation which fails never
+/// lets a new task start beside one of them.
 fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: &mut Pass) {
     let reason = "its node is off, and its volume has gone to another";
     let tasks = inputs.state.volume_tasks(volume.id);
@@ -330,7 +334,8 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     status.operation = Some(Operation { step: Step::Activating, ..operation });
 }
 
-/// The newer data that the operator has decided against, where it still has the volume's name. Its nodes set it aside.
+/// The newer data that the operator has decided against, where it still has the volume's name. Its
+/// nodes set it aside.
 fn rivals(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> Vec<FormerData> {
     let in_use = stamps::conflicts(inputs.state, volume).into_iter().filter(|(node, found)| {
         node.id != operation.target && !found.is_aside && found.name == volume.name

@@ -10,16 +10,19 @@ use shoal_rules::volumes::group;
 use shoal_rules::volumes::rehearsal::{RehearsalError, Setup};
 use std::time::Duration;
 
-/// The command that sets `--verify` also makes a backup. The first rehearsal waits this long for that to be asked for.
+/// The command that sets `--verify` also makes a backup. The first rehearsal waits this long for
+/// that to be asked for.
 const FIRST_DELAY: Duration = Duration::from_secs(3);
 
-/// The shortest wait after a failure. The wait is as long as the proof is overdue, and so doubles, up to the period.
+/// The shortest wait after a failure. The wait is as long as the proof is overdue, and so doubles,
+/// up to the period.
 const RETRY_MIN: Duration = Duration::from_secs(60);
 
 /// How often a rehearsal that waits for a backup or for a node looks again.
 const WAIT_PERIOD: Duration = Duration::from_secs(2);
 
-/// For how long a rehearsal without a node waits for those whose state a new leader does not know yet.
+/// For how long a rehearsal without a node waits for those whose state a new leader does not know
+/// yet.
 const NODES_WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
@@ -74,7 +77,8 @@ fn is_due(inputs: &Inputs<'_>, volume: &Volume, period: Duration, pass: &mut Pas
     !waits && volume.status.operation.is_none()
 }
 
-/// Whether a service mounts the volume but has no task for it now. That is no failure of a backup, so the rehearsal waits.
+/// Whether a service mounts the volume but has no task for it now. That is no failure of a backup,
+/// so the rehearsal waits.
 fn is_scaled_away(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     let mut services =
         volume.bound_slots.iter().filter_map(|slot| inputs.state.service(slot.service_id));

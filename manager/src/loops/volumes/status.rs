@@ -13,17 +13,20 @@ use shoal_rules::{Pass, preview};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A task has run on moved data once it has served for this long. Most programs that can't use their files exit sooner.
+/// A task has run on moved data once it has served for this long. Most programs that can't use
+/// their files exit sooner.
 const PROOF: Duration = Duration::from_secs(2);
 
-/// The most entries of former data that is set aside. Older ones stay on their nodes as ordinary volumes.
+/// The most entries of former data that is set aside. Older ones stay on their nodes as ordinary
+/// volumes.
 const FORMER_KEPT_MAX: usize = 16;
 
 /// The most paths that a standby looks for.
 const BINDS_MAX: usize = 32;
 
 pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
-    // In the first epoch a node takes any directory of that name for the data, but a restore is to replace that.
+    // In the first epoch a node takes any directory of that name for the data, but a restore is to
+    // replace that.
     let held = inputs.held(volume).filter(|_| volume.epoch > 1 || !volume.status.awaits_data);
     if let Some(held) = held {
         volume.materialized = true;
@@ -164,7 +167,8 @@ fn has_run(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
     left == Some(Duration::ZERO) && inputs.answers(volume.node_id)
 }
 
-/// Applies the parts of its services' declarations that have changed. What they leave out stays as it is.
+/// Applies the parts of its services' declarations that have changed. What they leave out stays as
+/// it is.
 pub(super) fn follow_declaration(inputs: &Inputs<'_>, volume: &mut Volume) {
     let declared = protection::declared(inputs.state, volume);
     let Some(declared) = declared.filter(|declared| *declared != volume.declared) else { return };

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::{fs, io};
 
-/// A disk that makes so many changes to its directories and no more, as if the process had died then.
+/// A disk that makes so many changes to its directories and no more, as if the process had died
+/// then.
 struct Dying(AtomicI64);
 
 impl Dying {

@@ -75,7 +75,8 @@ impl Fixture {
         }
     }
 
-    /// Takes a node's pending updates, as messages would deliver them. Returns the version to acknowledge.
+    /// Takes a node's pending updates, as messages would deliver them. Returns the version to
+    /// acknowledge.
     fn receive(&mut self, number: u128) -> Option<Version> {
         let follower = self.followers.get_mut(&number).unwrap();
         let batch: FeedBatch = self.term.next_batch(node_id(number), follower.id).unwrap();

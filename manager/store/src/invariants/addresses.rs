@@ -1,4 +1,5 @@
-//! An address of a network has one holder among tasks, containers and services; one of the mesh has one node.
+//! An address of a network has one holder among tasks, containers and services; one of the mesh has
+//! one node.
 
 use crate::networks::held_endpoints;
 use crate::state::State;

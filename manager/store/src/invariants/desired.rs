@@ -1,4 +1,5 @@
-//! Tasks have a desired state that managers may write, never observe `remove`, and have a node once they are assigned.
+//! Tasks have a desired state that managers may write, never observe `remove`, and have a node once
+//! they are assigned.
 
 use crate::state::State;
 use crate::tasks::{holds_node, is_desired_state};

@@ -1,5 +1,5 @@
-//! Anything that may run has valid addresses: each lies in a block that its node has leased and in the intended
-//! network, and is a usable host address.
+//! Anything that may run has valid addresses: each lies in a block that its node has leased and in
+//! the intended network, and is a usable host address.
 
 use crate::networks::{held_endpoints, is_reserved};
 use crate::state::State;

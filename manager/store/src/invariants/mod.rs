@@ -1,5 +1,5 @@
-//! Properties of every state, whatever entries led to it. Unit tests, simulation and chaos share these checks; one file
-//! per property.
+//! Properties of every state, whatever entries led to it. Unit tests, simulation and chaos share
+//! these checks; one file per property.
 
 mod addresses;
 mod desired;
@@ -34,7 +34,8 @@ impl fmt::Display for Violation {
 /// Finds violations of one property.
 type Check = fn(&State) -> Vec<String>;
 
-/// Checks every property; empty means that all hold. Costs a walk over all objects: for tests and backups.
+/// Checks every property; empty means that all hold. Costs a walk over all objects: for tests and
+/// backups.
 pub fn check_invariants(state: &State) -> Vec<Violation> {
     let checks: [(&'static str, Check); 12] = [
         ("addresses", addresses::check),

@@ -1,4 +1,5 @@
-//! Names are unique: services, nodes, networks, stacks, secrets and configs in the cluster, volumes on their node.
+//! Names are unique: services, nodes, networks, stacks, secrets and configs in the cluster, volumes
+//! on their node.
 
 use crate::state::State;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! A task belongs to an existing service, and its resources are on an existing node. A service's secrets exist,
-//! and so do the parts of a stack's versions.
+//! A task belongs to an existing service, and its resources are on an existing node. A service's
+//! secrets exist, and so do the parts of a stack's versions.
 
 use crate::state::State;
 use crate::tasks::holds_node;

@@ -1,5 +1,6 @@
-//! A slot has one home per volume name, and a task that holds a node finds all its volumes there. So only
-//! the holder has writers, and it has none from the last difference of an operation until the new data is in place.
+//! A slot has one home per volume name, and a task that holds a node finds all its volumes there.
+//! So only the holder has writers, and it has none from the last difference of an operation until
+//! the new data is in place.
 
 use crate::state::State;
 use crate::tasks::holds_node;

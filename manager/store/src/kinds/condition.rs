@@ -1,4 +1,5 @@
-//! Conditions. They refer to their subjects loosely: the leader ends those of an object that is gone.
+//! Conditions. They refer to their subjects loosely: the leader ends those of an object that is
+//! gone.
 
 use crate::rules::Rules;
 use crate::table::Indexed;

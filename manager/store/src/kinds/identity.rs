@@ -1,5 +1,6 @@
-//! Identities and their credentials. No credential outlives its identity or its parent, not even by one entry. The parent of an
-//! invitation is the login of the admin who has made it, and so may be of another identity.
+//! Identities and their credentials. No credential outlives its identity or its parent, not even by
+//! one entry. The parent of an invitation is the login of the admin who has made it, and so may be
+//! of another identity.
 
 use crate::indexes::Indexes;
 use crate::rules::{Rules, invalid};

@@ -1,4 +1,5 @@
-//! One file per kind of object: its index entries, its rules, and the actions that change a part of it.
+//! One file per kind of object: its index entries, its rules, and the actions that change a part of
+//! it.
 
 mod alert;
 mod allowance;

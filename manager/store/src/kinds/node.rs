@@ -1,4 +1,5 @@
-//! Nodes: names, Raft ids and mesh addresses are unique. No node takes the host name or a WireGuard key of another.
+//! Nodes: names, Raft ids and mesh addresses are unique. No node takes the host name or a WireGuard
+//! key of another.
 
 use crate::bounds::{self, NODE_SPEC_BYTES_MAX};
 use crate::indexes::Indexes;
@@ -119,7 +120,8 @@ impl Transaction<'_> {
         status: &NodeStatus,
         description: Option<&NodeDescription>,
     ) {
-        // The dispatcher checks this too, but two nodes may report at the same time. The later one is then checked again.
+        // The dispatcher checks this too, but two nodes may report at the same time. The later one
+        // is then checked again.
         let is_refused = |description: &NodeDescription| {
             let claim = (description, status.addr.as_str());
             let node = self.state.node(id);
@@ -181,7 +183,8 @@ impl Transaction<'_> {
     }
 }
 
-/// A Raft id or a mesh address that is new to the node must be one that the cluster could have given to it.
+/// A Raft id or a mesh address that is new to the node must be one that the cluster could have
+/// given to it.
 fn check_allocations(state: &State, node: &Node, before: Option<&Node>) -> Result<(), Rejection> {
     let raft_id = |node: &Node| node.manager.as_ref().map(|manager| manager.raft_id.0);
     if raft_id(node) != before.and_then(raft_id)

@@ -1,4 +1,5 @@
-//! Secrets and configs. A service only names existing ones, and no service misses a new revision by a race.
+//! Secrets and configs. A service only names existing ones, and no service misses a new revision by
+//! a race.
 
 use crate::indexes::{Indexes, LazyTranslation};
 use crate::rules::{Rules, invalid};
@@ -36,7 +37,8 @@ impl Rules for Secret {
         let rolls =
             self.spec.on_change == OnChange::Restart && before.newest.number < self.newest.number;
         let is_behind = |service: &Service| {
-            // A service that this same command has written was not overlooked, so it does not count as behind.
+            // A service that this same command has written was not overlooked, so it does not count
+            // as behind.
             service.spec.job.is_none()
                 && service.spec.task.revision_of(self.id) < Some(self.newest.number)
                 && !transaction.has_touched(ObjectKey::Service(service.id))
@@ -59,7 +61,8 @@ impl Rules for Secret {
     }
 }
 
-/// The secrets of a service exist, and those that are new to it are pinned to their newest revision.
+/// The secrets of a service exist, and those that are new to it are pinned to their newest
+/// revision.
 pub(super) fn check_references(
     state: &State,
     service: &Service,

@@ -1,5 +1,5 @@
-//! Services. A service that is being removed has released its name and its ports: a new one may take them while the
-//! tasks still stop. It keeps its virtual addresses until it is gone.
+//! Services. A service that is being removed has released its name and its ports: a new one may
+//! take them while the tasks still stop. It keeps its virtual addresses until it is gone.
 
 use crate::bounds::{self, SERVICE_SPEC_BYTES_MAX};
 use crate::indexes::Indexes;

@@ -1,4 +1,5 @@
-//! Stacks and their parts. A stack only names versions whose parts are all there, and those parts stay.
+//! Stacks and their parts. A stack only names versions whose parts are all there, and those parts
+//! stay.
 
 use crate::rules::{Rules, invalid};
 use crate::state::State;

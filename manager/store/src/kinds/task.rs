@@ -96,7 +96,8 @@ impl Rules for Task {
             before.map_or_else(|| shared_spec(state, self), |before| Arc::clone(&before.spec));
     }
 
-    /// A task's resources are free only after its node has proved that it stopped, or has left the cluster.
+    /// A task's resources are free only after its node has proved that it stopped, or has left the
+    /// cluster.
     fn removal_obstacle(&self, state: &State) -> Option<&'static str> {
         let node_known = self.node_id.is_some_and(|id| state.node(id).is_some());
         (holds_node(self) && node_known).then_some("its node has not reported that it stopped")
@@ -210,7 +211,8 @@ fn check_fence(state: &State, task: &Task) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The spec of a neighbour, if it is equal: entries carry a copy per task, the store keeps one per version.
+/// The spec of a neighbour, if it is equal: entries carry a copy per task, the store keeps one per
+/// version.
 fn shared_spec(state: &State, task: &Task) -> Arc<TaskSpec> {
     let first = (task.service_id, u64::MIN, TaskId::MIN);
     let here = (task.service_id, task.slot, TaskId::MAX);

@@ -1,4 +1,5 @@
-//! Volumes: each has one holder, which changes only by the switch of an operation, when no task can write.
+//! Volumes: each has one holder, which changes only by the switch of an operation, when no task can
+//! write.
 
 use crate::indexes::Indexes;
 use crate::rules::{Rules, invalid};

@@ -1,4 +1,5 @@
-//! Commands that would break an invariant. No leader proposes them, but a backup of such a store could not be restored.
+//! Commands that would break an invariant. No leader proposes them, but a backup of such a store
+//! could not be restored.
 
 use super::fixture::{Log, create, node, service};
 use shoal_model::cluster::Redacted;

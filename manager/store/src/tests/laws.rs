@@ -213,7 +213,8 @@ fn assign(state: &State, draft: &Draft) -> StoreAction {
     }
 }
 
-/// Writes an object back, sometimes from a version that was never there, sometimes with a state that goes back.
+/// Writes an object back, sometimes from a version that was never there, sometimes with a state
+/// that goes back.
 fn update(state: &State, draft: &Draft) -> StoreAction {
     let Some(entity) = state.get(key(draft)) else {
         return desire(draft.a.into(), TaskState::Remove);

@@ -52,8 +52,8 @@ fn below_the_level_of_records_the_label_counts() {
     assert_eq!((&web.stack, web.stack()), (&RecordedStack::Pending, Some("bank")));
 }
 
-/// A service with a task that makes its own volume and an external one, a network, and a volume that nothing mounts.
-/// Neither the task nor a volume has a label.
+/// A service with a task that makes its own volume and an external one, a network, and a volume
+/// that nothing mounts. Neither the task nor a volume has a label.
 fn add_shop(log: &mut Log) {
     let mut web = service(WEB.bits(), "shop_web");
     web.spec.labels = labels("shop");

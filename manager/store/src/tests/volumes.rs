@@ -1,5 +1,5 @@
-//! The rules for holders and writers, each at its edge. The states are made by hand, because the loops never ask for
-//! most of what these rules refuse.
+//! The rules for holders and writers, each at its edge. The states are made by hand, because the
+//! loops never ask for most of what these rules refuse.
 
 use super::fixture::{self, Log, with_volume};
 use crate::rules::Rules as _;

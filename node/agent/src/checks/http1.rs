@@ -1,6 +1,7 @@
 //! One HTTP/1.1 exchange of a probe, read to the end of the response.
 //!
-//! hyper's client is of no use here: it fails if a server answers before it has read the request, as small scripts do.
+//! hyper's client is of no use here: it fails if a server answers before it has read the request,
+//! as small scripts do.
 
 use std::io;
 use std::time::Duration;
@@ -44,7 +45,8 @@ enum Framing {
     UntilClosed,
 }
 
-/// Sends `request`, and passes on a whole response with a status from 200 to 399. `None`: no head came within `limit`.
+/// Sends `request`, and passes on a whole response with a status from 200 to 399. `None`: no head
+/// came within `limit`.
 pub(super) async fn ask(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: &str,
@@ -138,7 +140,8 @@ async fn read_line(answer: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Optio
 mod tests {
     use super::*;
 
-    /// The result for a server that sends `answer` at once. It closes the connection if that ends with `$`.
+    /// The result for a server that sends `answer` at once. It closes the connection if that ends
+    /// with `$`.
     async fn result_of(answer: &str) -> String {
         let (client, mut server) = tokio::io::duplex(answer.len() + 100);
         server.write_all(answer.trim_end_matches('$').as_bytes()).await.unwrap();

@@ -1,7 +1,8 @@
 //! Chooses which piece to request from which peer. Pure.
 //!
-//! A manifest has no hashes of pieces. For each blob one origin vouches for them, and a piece is only requested from
-//! nodes that announce the same hash. So a wrong piece is its sender's fault, and a wrong blob is the voucher's.
+//! A manifest has no hashes of pieces. For each blob one origin vouches for them, and a piece is
+//! only requested from nodes that announce the same hash. So a wrong piece is its sender's fault,
+//! and a wrong blob is the voucher's.
 
 use shoal_model::NodeId;
 use shoal_model::images::{Piece, PieceHash, PieceReply, scatter};
@@ -10,11 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most open requests in total, and to one node.
 const ASKED_MAX: usize = 16;
 pub(super) const ASKED_PER_PEER_MAX: usize = 4;
-/// The rarest piece goes first within a band of this many. Bands go in order, so that layers unpack while they arrive.
+/// The rarest piece goes first within a band of this many. Bands go in order, so that layers unpack
+/// while they arrive.
 const BAND_PIECES: u32 = 32;
 /// How many pieces are considered for each request.
 const WINDOW_PIECES: usize = 64;
-/// How long a piece is only requested from relays, and how long a voucher may lag behind another origin.
+/// How long a piece is only requested from relays, and how long a voucher may lag behind another
+/// origin.
 const GRACE_MS: u64 = 1_000;
 /// Pauses after a refusal or failure.
 const TAKEN_PAUSE_MS: u64 = 150;
@@ -123,7 +126,8 @@ impl Board {
             self.got(ask.piece);
         } else if let Some(slot) = self.offered.get_mut(&ask.piece) {
             slot.asked = false;
-            // A peer that did not answer may fail again. It is paused for longer, so that other peers are asked first.
+            // A peer that did not answer may fail again. It is paused for longer, so that other
+            // peers are asked first.
             let pause = if turn.is_some() { TAKEN_PAUSE_MS } else { 2 * FAILED_PAUSE_MS };
             for bid in slot.bids.iter_mut().filter(|bid| bid.peer == ask.peer) {
                 bid.paused_until_ms = now_ms + pause;
@@ -136,8 +140,8 @@ impl Board {
         self.vouchers.get(&blob)?.first().copied()
     }
 
-    /// An origin whose hashes are being followed although another origin announces different ones. It must be dropped if
-    /// the transfer stalls.
+    /// An origin whose hashes are being followed although another origin announces different ones.
+    /// It must be dropped if the transfer stalls.
     pub(super) fn blocker(&self) -> Option<NodeId> {
         self.offered.iter().find_map(|(piece, slot)| {
             let vouched = self.vouched(piece.blob, slot)?;
@@ -211,7 +215,8 @@ impl Board {
         vouchers.find_map(|voucher| slot.bids.iter().find(|bid| bid.peer == *voucher))
     }
 
-    /// Makes an origin a voucher for a blob that has no voucher left, or whose vouchers do not keep up.
+    /// Makes an origin a voucher for a blob that has no voucher left, or whose vouchers do not keep
+    /// up.
     fn choose_vouchers(&mut self, now_ms: u64) {
         let mut slots = self.offered.iter().take(WINDOW_PIECES);
         let new = slots.find_map(|(piece, slot)| {

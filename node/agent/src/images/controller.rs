@@ -134,7 +134,8 @@ impl ImageController {
         each.collect()
     }
 
-    /// Removes an image by its digest names, so the engine keeps it if it has another name, a container or a child.
+    /// Removes an image by its digest names, so the engine keeps it if it has another name, a
+    /// container or a child.
     async fn remove(&self, manifest: &Digest) {
         let holdings = self.holdings().await.unwrap_or_default();
         let held = holdings.into_iter().find(|held| held.pin.digest == *manifest && held.borrowed);

@@ -1,8 +1,8 @@
 //! Removes the images and build caches of stacks that the leader keeps calling left over. See
 //! docs/reference/images-of-stacks.md.
 //!
-//! No clock decides. Only the rounds in which a leader has answered count, and nothing of them is stored. So a node that
-//! was down, cut off or restored waits as long as any other.
+//! No clock decides. Only the rounds in which a leader has answered count, and nothing of them is
+//! stored. So a node that was down, cut off or restored waits as long as any other.
 
 use super::controller::ImageController;
 use super::link::{Link, blocking};
@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// A build has at least this long to be deployed, whatever the settings are. On a full disk, nothing has longer.
+/// A build has at least this long to be deployed, whatever the settings are. On a full disk,
+/// nothing has longer.
 const GRACE: Duration = Duration::from_hours(1);
 /// The time between two rounds is the time for which images are kept, within these bounds.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
@@ -34,7 +35,8 @@ pub trait StackCaches: Send + Sync {
     fn remove<'a>(&'a self, stack: &'a str, used: Timestamp) -> BoxFuture<'a, ()>;
 }
 
-/// Something that can be left over. A build that uses it changes its time, and so makes it a new item.
+/// Something that can be left over. A build that uses it changes its time, and so makes it a new
+/// item.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Item {
     Image { id: Digest, tagged: Option<Timestamp> },
@@ -54,7 +56,8 @@ struct Verdicts {
 struct Tally(BTreeMap<Item, Verdicts>);
 
 impl Tally {
-    /// Counts one answer, which says of each item whether it is left over. Returns those whose removal is due.
+    /// Counts one answer, which says of each item whether it is left over. Returns those whose
+    /// removal is due.
     fn count(&mut self, answer: Vec<(Item, bool)>, period: Duration, keep: Duration) -> Vec<Item> {
         let before = std::mem::take(&mut self.0);
         let mut due = Vec::new();
@@ -147,7 +150,8 @@ impl Sweeper {
         if !is_unchanged || self.engine.image_store().is_in_use(id) {
             return;
         }
-        // Only force removes an image with several tags. It still leaves one that has a child or a running container.
+        // Only force removes an image with several tags. It still leaves one that has a child or a
+        // running container.
         let how = Removal { force: true, keep_parents: true, ..Removal::default() };
         match self.engine.image_remove(&image, how).await {
             Ok(_) => tracing::info!(image, "an image that a stack has left over was removed"),
@@ -160,8 +164,9 @@ impl Sweeper {
 mod tests {
     use super::*;
 
-    /// Each character is the answer of one round of half an hour: `n` for needed, `l` for left over, and `L` for left over
-    /// after a new build. Returns the first round after which the item is due.
+    /// Each character is the answer of one round of half an hour: `n` for needed, `l` for left
+    /// over, and `L` for left over after a new build. Returns the first round after which the item
+    /// is due.
     fn due_after(answers: &str, keep_hours: u64) -> Option<usize> {
         let mut tally = Tally::default();
         let mut builds = 0;

@@ -22,7 +22,8 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A node's connections and runtimes while it is in a cluster.
 #[derive(Clone)]
 pub struct Link {
-    /// Reaches managers. Its connections carry heartbeats too, so it is used on [`Self::ordinary`] only.
+    /// Reaches managers. Its connections carry heartbeats too, so it is used on [`Self::ordinary`]
+    /// only.
     pub calls: Arc<dyn Connector>,
     pub ordinary: Handle,
     /// Reaches other nodes, on [`Self::transfers`].
@@ -71,7 +72,8 @@ impl Link {
     }
 }
 
-/// Longest time for the first `bytes` of a piece. It shares its link with the other pieces that come from the same node.
+/// Longest time for the first `bytes` of a piece. It shares its link with the other pieces that
+/// come from the same node.
 pub(super) fn piece_time_max(bytes: usize) -> Duration {
     PIECE_WAIT_MAX + travel_time(bytes * ASKED_PER_PEER_MAX)
 }

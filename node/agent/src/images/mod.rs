@@ -1,12 +1,14 @@
 //! Images in a cluster, as one node sees them. See docs/explanations/images-in-a-cluster.md.
 //!
 //! * `board`, `uploads`, `policy`: every decision, pure.
-//! * `transfer` and `sources` get an image, `serve` and `piece_store` give it, `controller` reports it and cleans up.
+//! * `transfer` and `sources` get an image, `serve` and `piece_store` give it, `controller` reports
+//!   it and cleans up.
 //! * `leftovers` removes what the builds for stacks have left behind.
 //! * `needs` remembers which images and volumes a local clean-up must leave alone.
 //! * `steps` passes the results of build steps between trusted nodes.
 //!
-//! Nothing that another node sends is trusted. It is checked against digests from a manager or a registry.
+//! Nothing that another node sends is trusted. It is checked against digests from a manager or a
+//! registry.
 
 mod board;
 mod controller;

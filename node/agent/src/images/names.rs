@@ -64,8 +64,8 @@ pub(super) async fn made(link: &Link, own: HeldImage) -> Distribution {
     distribution(own.pin, index)
 }
 
-/// Returns the index if a node needs another of its manifests than `own`. Where all nodes are alike, services are
-/// pinned to the manifest, as every version does it.
+/// Returns the index if a node needs another of its manifests than `own`. Where all nodes are
+/// alike, services are pinned to the manifest, as every version does it.
 async fn needed_index(link: &Link, own: &Pin, index: Option<IndexPin>) -> Option<IndexPin> {
     let index = index?;
     let asking = link.ask::<BTreeSet<String>>(ImageRequest::Architectures);
@@ -76,7 +76,8 @@ async fn needed_index(link: &Link, own: &Pin, index: Option<IndexPin>) -> Option
     index.manifests.iter().any(is_needed).then_some(index)
 }
 
-/// Resolves a name to an image made on a manager, or else to the registry's, or else to another node's claim.
+/// Resolves a name to an image made on a manager, or else to the registry's, or else to another
+/// node's claim.
 pub(super) async fn decide(
     store: &ImageStore,
     name: &Reference,

@@ -1,4 +1,5 @@
-//! Saves the leader's last list of what services need on this node, for times when no leader answers.
+//! Saves the leader's last list of what services need on this node, for times when no leader
+//! answers.
 
 use crate::disk::{AgentDisk, DiskError, FileDisk};
 use shoal_model::codec;
@@ -16,8 +17,9 @@ impl NeedsFile {
         Self(FileDisk::durable(agent_folder, "needs"))
     }
 
-    /// Loads the saved needs, which are empty if no leader has ever sent any. A file that can't be read is an error,
-    /// because the caller would otherwise remove the images and volumes that it lists.
+    /// Loads the saved needs, which are empty if no leader has ever sent any. A file that can't be
+    /// read is an error, because the caller would otherwise remove the images and volumes that it
+    /// lists.
     pub(super) async fn load(&self) -> Result<Needs, RpcError> {
         let unknown = |reason: String| {
             let text = format!(
@@ -32,7 +34,8 @@ impl NeedsFile {
         }
     }
 
-    /// Saves the needs in each order that changes them. A failed write is tried again with the next order.
+    /// Saves the needs in each order that changes them. A failed write is tried again with the next
+    /// order.
     pub(super) async fn follow(&self, mut orders: watch::Receiver<ImageDirectives>) {
         let mut saved = None;
         let mut is_failing = false;

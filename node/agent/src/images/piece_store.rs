@@ -1,4 +1,5 @@
-//! The pieces that this node has of one image: blobs of the store, and blobs that are still arriving.
+//! The pieces that this node has of one image: blobs of the store, and blobs that are still
+//! arriving.
 
 use parking_lot::Mutex;
 use shoal_image::share::{Inventory, Part};
@@ -18,7 +19,8 @@ use tokio_util::sync::CancellationToken;
 /// The pieces of one image. The store lives while a transfer fills it or another node watches it.
 pub(super) struct PieceStore {
     pub(super) inventory: Inventory,
-    /// Every piece in order of arrival, as the position of its blob in the inventory, its index and its hash.
+    /// Every piece in order of arrival, as the position of its blob in the inventory, its index and
+    /// its hash.
     pub(super) log: watch::Sender<Vec<(usize, u32, PieceHash)>>,
     /// Cancelled when the transfer has failed.
     pub(super) withdrawn: CancellationToken,
@@ -54,7 +56,8 @@ impl PieceStore {
         self.inventory.blobs.iter().position(|own| own == blob)
     }
 
-    /// Stores a piece, unless it is already here: data that was unpacked or passed on must not change. Blocks.
+    /// Stores a piece, unless it is already here: data that was unpacked or passed on must not
+    /// change. Blocks.
     pub(super) fn put(
         &self,
         part: &Part,
@@ -91,7 +94,8 @@ impl PieceStore {
         body.ok_or(io::ErrorKind::NotFound)?.read(index)
     }
 
-    /// Adds the pieces of blobs that the store has. Blocks, but not for longer than the piece store is in use.
+    /// Adds the pieces of blobs that the store has. Blocks, but not for longer than the piece store
+    /// is in use.
     pub(super) fn hash(
         piece_store: &Weak<Self>,
         store: &ImageStore,

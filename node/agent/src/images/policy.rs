@@ -68,8 +68,9 @@ pub(super) enum Silence {
     Faulty,
 }
 
-/// Whether a claim of this rank counts when the registry has not resolved the name. A worker must not profit from a
-/// registry's fault. But Docker Hub denies whatever it lacks, and many clusters can't reach it.
+/// Whether a claim of this rank counts when the registry has not resolved the name. A worker must
+/// not profit from a registry's fault. But Docker Hub denies whatever it lacks, and many clusters
+/// can't reach it.
 pub(super) fn stands(rank: Rank, name: &Reference, silence: Silence) -> bool {
     match (rank, silence) {
         (Rank::MadeOnWorker, Silence::Faulty) => false,
@@ -120,9 +121,11 @@ pub(super) struct Idle {
     pub(super) time: Duration,
 }
 
-/// The next image to remove. `pressed`: the disk has passed its high mark, and is not down to the low one yet.
+/// The next image to remove. `pressed`: the disk has passed its high mark, and is not down to the
+/// low one yet.
 pub(super) fn victim(idle: &[Idle], keep: Duration, pressed: bool) -> Option<usize> {
-    // The leader must have listed an image as idle twice. A single order could be older than a task that has just arrived.
+    // The leader must have listed an image as idle twice. A single order could be older than a task
+    // that has just arrived.
     let confirmed = idle.iter().enumerate().filter(|(_, it)| !it.time.is_zero());
     let due = confirmed.filter(|(_, it)| pressed || (it.need == Need::Nothing && it.time >= keep));
     due.min_by_key(|(_, it)| (it.need, std::cmp::Reverse(it.time))).map(|(at, _)| at)

@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 /// Pieces that one frame of a watch announces.
 const PIECES_PER_FRAME_MAX: usize = 1024;
 
-/// The most concurrent questions to the leader about callers. They share a connection with this node's session.
+/// The most concurrent questions to the leader about callers. They share a connection with this
+/// node's session.
 const PERMITS_ASKED_MAX: usize = 16;
 
 /// The images that this node offers now.

@@ -52,7 +52,8 @@ pub(super) struct Address {
     addr: SocketAddr,
 }
 
-/// The places where a node may be: its own address, and for one behind a NAT its address in the mesh.
+/// The places where a node may be: its own address, and for one behind a NAT its address in the
+/// mesh.
 pub(super) fn addresses(engine: &EngineHandle, source: &ImagePeer) -> Vec<Address> {
     let ImagePeer { node_id, addr, key, .. } = *source;
     let expect = Expect::Node(node_id, key);

@@ -1,4 +1,5 @@
-//! The handle: gets images for tasks, resolves names, pushes to the cluster, and serves the bulk port.
+//! The handle: gets images for tasks, resolves names, pushes to the cluster, and serves the bulk
+//! port.
 
 use super::controller::ImageController;
 use super::leftovers::{StackCaches, Sweeper};
@@ -53,7 +54,8 @@ struct Inner {
     needs: NeedsFile,
     /// The link to the cluster, and the loop that talks to the leader.
     link: Mutex<Option<(Link, JoinSet<()>)>>,
-    /// One transfer at a time for each image. Callers that waited with the same order get the last failure.
+    /// One transfer at a time for each image. Callers that waited with the same order get the last
+    /// failure.
     turns: Mutex<BTreeMap<Digest, Weak<Turn>>>,
     received_bytes: Arc<AtomicU64>,
 }
@@ -142,7 +144,8 @@ impl Spread {
         tokio::join!(controller.announce(link, &orders), clean, keep_spares, save_needs, sweep);
     }
 
-    /// What services need of this node: the leader's answer, or without one the last that was saved.
+    /// What services need of this node: the leader's answer, or without one the last that was
+    /// saved.
     ///
     /// # Errors
     /// No leader answers, and the saved needs can't be read.
@@ -159,7 +162,8 @@ impl Spread {
         })
     }
 
-    /// Asks the leader whether the images of a service have their second copies. Only managers may ask.
+    /// Asks the leader whether the images of a service have their second copies. Only managers may
+    /// ask.
     pub fn second_copy(&self, id: ServiceId) -> BoxFuture<'_, Result<SecondCopy, RpcError>> {
         Box::pin(async move { self.link()?.ask(ImageRequest::SecondCopy(id)).await })
     }
@@ -185,8 +189,8 @@ impl Spread {
             Some(digest) => digest.clone(),
             None => {
                 let Ok(mut naming) = names::claims(&link, &name).await else { return Ok(false) };
-                // If a manager made the image, only its claim counts. Another image of that name on a worker must not keep
-                // a task from starting.
+                // If a manager made the image, only its claim counts. Another image of that name on
+                // a worker must not keep a task from starting.
                 if let Some(naming) =
                     naming.as_mut().filter(|naming| naming.rank == Rank::MadeOnManager)
                 {
@@ -209,7 +213,8 @@ impl Spread {
         }
     }
 
-    /// A name without a digest is resolved as for a task of this node, so a worker gains nothing by announcing it.
+    /// A name without a digest is resolved as for a task of this node, so a worker gains nothing by
+    /// announcing it.
     async fn take_spare(&self, name: &Reference) -> Result<u64, RpcError> {
         let image = match name.digest() {
             Some(digest) => digest.clone(),
@@ -236,8 +241,8 @@ impl Spread {
         self.take(order, Purpose::Keep).await.map(drop)
     }
 
-    /// Brings the image with this manifest, which another node has just built for any platform, to this manager. It is
-    /// listed as `name` with that digest.
+    /// Brings the image with this manifest, which another node has just built for any platform, to
+    /// this manager. It is listed as `name` with that digest.
     pub fn collect(
         &self,
         name: Reference,
@@ -260,7 +265,8 @@ impl Spread {
         })
     }
 
-    /// Brings the other platforms of an index here, so that an archive of the image has the index's digest.
+    /// Brings the other platforms of an index here, so that an archive of the image has the index's
+    /// digest.
     async fn complete(&self, name: &Reference, image: &Digest) -> Result<(), RpcError> {
         let store = self.0.engine.image_store().clone();
         let top = image.clone();
@@ -272,7 +278,8 @@ impl Spread {
         blocking(move || store.keep_platforms(&top)).await?.map_err(|err| unavailable(chain(&err)))
     }
 
-    /// Fetches an image from other nodes. The transfer outlives its caller for as long as the leader sees a need.
+    /// Fetches an image from other nodes. The transfer outlives its caller for as long as the
+    /// leader sees a need.
     async fn transfer(&self, order: Order) -> Result<u64, Failure> {
         let inner = self.0.clone();
         let link = self.link()?;
@@ -310,8 +317,8 @@ impl Spread {
         transfer.await.map_err(|_| stopping())?
     }
 
-    /// The image that a new version of a service is pinned to. `None`: no node has made one of that name, and only the
-    /// registry can tell.
+    /// The image that a new version of a service is pinned to. `None`: no node has made one of that
+    /// name, and only the registry can tell.
     pub fn resolve(
         &self,
         name: Reference,
@@ -368,7 +375,8 @@ impl Spread {
             let renew = async {
                 loop {
                     tokio::time::sleep(RELEASE_PERIOD).await;
-                    // A failure is ignored here, because the nodes report it if they then can't get the image.
+                    // A failure is ignored here, because the nodes report it if they then can't get
+                    // the image.
                     drop(release().await);
                 }
             };
@@ -387,8 +395,8 @@ impl Spread {
         })
     }
 
-    /// Brings the image of a service to this manager for a backup, unless a registry has it. Returns its id, and the
-    /// tags that it is to be restored with.
+    /// Brings the image of a service to this manager for a backup, unless a registry has it.
+    /// Returns its id, and the tags that it is to be restored with.
     pub fn gather<'a>(
         &'a self,
         name: &'a Reference,
@@ -449,7 +457,8 @@ impl Spread {
         })
     }
 
-    /// Serves [`Method::Pieces`] and [`Method::TakeImage`]. The caller has checked that the second is from a manager.
+    /// Serves [`Method::Pieces`] and [`Method::TakeImage`]. The caller has checked that the second
+    /// is from a manager.
     pub fn serve(
         &self,
         peer: PeerIdentity,

@@ -17,7 +17,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-/// Longest time that a step waits for the leader, and then for the builders, before it is carried out.
+/// Longest time that a step waits for the leader, and then for the builders, before it is carried
+/// out.
 const SEARCH_MAX: Duration = Duration::from_secs(2);
 
 /// The builders, or none while no leader answers, because a build must not depend on the cluster.
@@ -64,7 +65,8 @@ pub(super) async fn find(
     }
 }
 
-/// Answers with `step`, if `peer` is a builder. `pace` returns the wait before each piece of its blob.
+/// Answers with `step`, if `peer` is a builder. `pace` returns the wait before each piece of its
+/// blob.
 pub(super) async fn give(
     (store, link): (&ImageStore, &Link),
     peer: &PeerIdentity,

@@ -43,9 +43,11 @@ const DOCUMENTS_WAIT_MAX: Duration = Duration::from_secs(5);
 const WATCHED_MAX: usize = 16;
 /// How many attempts may end with a wrong blob.
 const ATTEMPTS_MAX: usize = 5;
-/// Maximum number of documents of an image: indexes, and a manifest and a configuration for each platform.
+/// Maximum number of documents of an image: indexes, and a manifest and a configuration for each
+/// platform.
 const DOCUMENTS_MAX: usize = 128;
-/// Less than this in [`STARVED_AFTER_MS`] is a trickle, and is reported to the leader as no progress.
+/// Less than this in [`STARVED_AFTER_MS`] is a trickle, and is reported to the leader as no
+/// progress.
 const PROGRESS_BYTES_MIN: u64 = 2 << 20;
 const NEWS_MAX: usize = 64;
 
@@ -62,7 +64,8 @@ pub(super) struct Order {
 /// Why a transfer has failed.
 #[derive(Clone)]
 pub(super) enum Failure {
-    /// The cluster does not share images, or a layer from the registry is wrong, so a plain pull must decide.
+    /// The cluster does not share images, or a layer from the registry is wrong, so a plain pull
+    /// must decide.
     PullInstead(RpcError),
     Final(RpcError),
 }
@@ -127,8 +130,8 @@ impl Transfer {
             failure = self.keep_asking() => Err(failure),
         };
         if ended.is_err() {
-            // The leader is told that this node has given up, so that the next node need not wait for it to use the
-            // registry.
+            // The leader is told that this node has given up, so that the next node need not wait
+            // for it to use the registry.
             self.state.lock().registry = RegistryUse::Unable;
             drop(self.ask_leader().await);
         }
@@ -266,7 +269,8 @@ impl Transfer {
         while let Some(answer) = calls.next().await {
             let mut documents = answer.ok().flatten().unwrap_or_default();
             documents.truncate(DOCUMENTS_MAX);
-            // Only documents that follow from the digest are parsed, so an error is the image's own.
+            // Only documents that follow from the digest are parsed, so an error is the image's
+            // own.
             let outline = Outline::read(image, &documents, self.order.purpose).map_err(|err| {
                 let name = self.order.name.familiar();
                 RpcError::new(
@@ -308,7 +312,8 @@ impl Transfer {
         }
     }
 
-    /// Fetches the missing blobs. `Some` means that one was wrong, and names the node to blame, if not the registry.
+    /// Fetches the missing blobs. `Some` means that one was wrong, and names the node to blame, if
+    /// not the registry.
     async fn attempt(
         self: &Arc<Self>,
         piece_server: &PieceServer,

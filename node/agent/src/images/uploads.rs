@@ -5,8 +5,8 @@ use shoal_model::NodeId;
 use shoal_model::images::{PIECE_BYTES, PieceHash, PieceReply};
 use std::collections::VecDeque;
 
-/// The most concurrent uploads. Each shares its receiver's link with others, so fewer would leave an origin's link
-/// idle. More would make each piece reach its next relay later.
+/// The most concurrent uploads. Each shares its receiver's link with others, so fewer would leave
+/// an origin's link idle. More would make each piece reach its next relay later.
 const UPLOADS_MAX: usize = 16;
 /// A scarce piece is only sent a second time while fewer uploads than this are running.
 const UPLOADS_BESIDE_REPEAT_MAX: usize = 2;
@@ -39,8 +39,8 @@ impl Uploads {
         Self { bytes_per_second, spent_until_us: 0, open: Vec::new(), recent: VecDeque::new() }
     }
 
-    /// Opens an upload, and returns the microseconds that it has to wait. An origin's bandwidth goes to the pieces that
-    /// nobody has yet.
+    /// Opens an upload, and returns the microseconds that it has to wait. An origin's bandwidth
+    /// goes to the pieces that nobody has yet.
     pub(super) fn admit(&mut self, new: Upload, scarce: bool) -> Result<u64, PieceReply> {
         let now_us = new.began_us;
         let is_fresh = |upload: &Upload| now_us < upload.began_us + MEMORY_MS * 1_000;
@@ -48,8 +48,9 @@ impl Uploads {
         let fresh = self.open.iter().filter(|upload| is_fresh(upload));
         let own = self.open.iter().filter(|upload| upload.peer == new.peer).count();
         let wait_us = self.spent_until_us.saturating_sub(now_us);
-        // A peer's next request may arrive before the end of its last upload is noticed. Each peer counts for no more
-        // uploads than an honest one asks for, so that no peer can use up the limit.
+        // A peer's next request may arrive before the end of its last upload is noticed. Each peer
+        // counts for no more uploads than an honest one asks for, so that no peer can use up the
+        // limit.
         let counts = |(at, upload): &(usize, &Upload)| {
             let earlier = fresh.clone().take(*at).filter(|it| it.peer == upload.peer);
             upload.peer == new.peer || earlier.count() < ASKED_PER_PEER_MAX

@@ -1,7 +1,7 @@
 //! The session with the leader: keeps the lease alive, takes assignments, sends statuses.
 //!
-//! A leader that answers late may be gone. The agent then looks for another one while the session continues, so that
-//! the death of a manager does not stop the tasks that depend on the lease.
+//! A leader that answers late may be gone. The agent then looks for another one while the session
+//! continues, so that the death of a manager does not stop the tasks that depend on the lease.
 
 mod error;
 mod open;
@@ -55,7 +55,8 @@ impl SessionLoop {
             let mut searching = None;
             open = match (self.session(open, &mut searching).await, searching) {
                 (Some(next), _) => next,
-                // In a large cluster the search may be waiting in a manager's queue, and must not lose its place.
+                // In a large cluster the search may be waiting in a manager's queue, and must not
+                // lose its place.
                 (None, Some(search)) => search.await,
                 (None, None) => {
                     tokio::time::sleep(self.search.delay(&mut self.random)).await;
@@ -70,8 +71,8 @@ impl SessionLoop {
         Box::pin(Arc::clone(&self.search).leader(random))
     }
 
-    /// Serves a session until it ends. Returns the next session if a new leader has already welcomed this node.
-    /// Otherwise a search that is still under way is left in `searching`.
+    /// Serves a session until it ends. Returns the next session if a new leader has already
+    /// welcomed this node. Otherwise a search that is still under way is left in `searching`.
     async fn session(&mut self, mut open: Open, searching: &mut Option<Searching>) -> Option<Open> {
         let addr = open.addr;
         self.state.send_replace(SessionState::Open { addr, manager: open.manager });
@@ -114,7 +115,8 @@ impl SessionLoop {
                         *searching = None;
                     }
                 }
-                // Heartbeats, and so the lease, only begin once this node knows which tasks it must no longer run.
+                // Heartbeats, and so the lease, only begin once this node knows which tasks it must
+                // no longer run.
                 () = tokio::time::sleep_until(open.heartbeat_at), if open.synced => {
                     open.heartbeat(&*shared.clock).await?;
                 }
@@ -164,8 +166,8 @@ impl SessionLoop {
                 // The good-bye ends the session, so the last statuses go before it.
                 self.report(open).await?;
                 open.send(&announcement.message()).await?;
-                // The leader ends the stream once it has read the good-bye. No new session is opened afterwards, because
-                // that would undo the good-bye.
+                // The leader ends the stream once it has read the good-bye. No new session is
+                // opened afterwards, because that would undo the good-bye.
                 while let Ok(Some(_)) = open.receiver.recv::<ManagerMessage>().await {}
                 confirm(done);
                 return std::future::pending().await;
@@ -201,8 +203,9 @@ impl SessionLoop {
     }
 
     async fn take(&self, open: &mut Open, message: ManagerMessage) -> Result<(), SessionError> {
-        // This must come before the first task. It waits for the disk and the kernel, so the list of managers goes ahead
-        // of it: a new node answers none of their questions until it has that list.
+        // This must come before the first task. It waits for the disk and the kernel, so the list
+        // of managers goes ahead of it: a new node answers none of their questions until it has
+        // that list.
         if !open.synced && matches!(message, ManagerMessage::Assignments(_)) {
             self.tasks.shared().runtime.close_cloud_metadata(open.closes_cloud_metadata).await;
         }

@@ -19,19 +19,20 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Periods without an answer to a heartbeat after which the session is given up.
 const SILENT_PERIODS_MAX: u32 = 3;
 
-/// Round trips that are added to those periods, up to one more period. Each lost packet costs a far node at least one.
+/// Round trips that are added to those periods, up to one more period. Each lost packet costs a far
+/// node at least one.
 const SILENT_ROUND_TRIPS_MAX: u32 = 2;
 
-/// If this many bytes arrive in one period, the answers to heartbeats are only queued behind a long message. A new session
-/// would have to start that message again.
+/// If this many bytes arrive in one period, the answers to heartbeats are only queued behind a long
+/// message. A new session would have to start that message again.
 const BUSY_BYTES_MIN: u64 = 1 << 10;
 
-/// An answer that takes this long is late, however long the period is. A large cluster sends heartbeats rarely, but
-/// answers them as quickly as a small one.
+/// An answer that takes this long is late, however long the period is. A large cluster sends
+/// heartbeats rarely, but answers them as quickly as a small one.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Heartbeats per period until the first answer: a manager that was elected just now answers once it has confirmed that
-/// it leads, and the lease from its predecessor is about to end.
+/// Heartbeats per period until the first answer: a manager that was elected just now answers once
+/// it has confirmed that it leads, and the lease from its predecessor is about to end.
 const FIRST_HEARTBEATS_PER_PERIOD: u32 = 4;
 
 /// An unanswered heartbeat.
@@ -65,7 +66,8 @@ pub(super) struct Open {
     bytes_received: u64,
     /// When a long message was last seen to be arriving.
     busy_at: Instant,
-    /// The shortest time in which a heartbeat of this session was answered. `None` until the first answer.
+    /// The shortest time in which a heartbeat of this session was answered. `None` until the first
+    /// answer.
     round_trip: Option<Duration>,
     /// One batch at a time, so that new reports accumulate in the meantime.
     pub(super) batch: Option<Sent>,
@@ -173,17 +175,20 @@ impl Open {
         self.asked.retain(|asked| asked.sequence > sequence);
     }
 
-    /// From when an answer is so late that the manager may be gone. `None` if no heartbeat waits for one.
+    /// From when an answer is so late that the manager may be gone. `None` if no heartbeat waits
+    /// for one.
     pub(super) fn doubtful_at(&self) -> Option<Instant> {
         let wait = match self.round_trip {
             Some(_) => self.heartbeat_period.min(ANSWER_WAIT_MAX),
-            // A new leader gets more time, because all other nodes connect to it at the same moment.
+            // A new leader gets more time, because all other nodes connect to it at the same
+            // moment.
             None => self.heartbeat_period,
         };
         Some(self.asked.first()?.at + wait)
     }
 
-    /// The silence after which the session is given up. The search for another leader does not wait for that.
+    /// The silence after which the session is given up. The search for another leader does not wait
+    /// for that.
     fn silence_max(&self) -> Duration {
         let for_distance = self.round_trip.unwrap_or_default() * SILENT_ROUND_TRIPS_MAX;
         self.heartbeat_period * SILENT_PERIODS_MAX + for_distance.min(self.heartbeat_period)

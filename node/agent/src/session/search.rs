@@ -1,8 +1,10 @@
-//! Finds the manager that leads: asks those that are known, one a moment after the other, until one welcomes this node.
+//! Finds the manager that leads: asks those that are known, one a moment after the other, until one
+//! welcomes this node.
 //!
-//! The search never blocks on one manager: a dead one costs one such delay. A manager that does not lead names the one
-//! that does. Back-off, jitter and a per-node order spread the requests of a thousand nodes when their leader dies.
-//! All times here are multiplied by the cluster's slowdown: an attempt that is given up has cost a manager a handshake.
+//! The search never blocks on one manager: a dead one costs one such delay. A manager that does not
+//! lead names the one that does. Back-off, jitter and a per-node order spread the requests of a
+//! thousand nodes when their leader dies. All times here are multiplied by the cluster's slowdown:
+//! an attempt that is given up has cost a manager a handshake.
 
 use super::error::SessionError;
 use super::open::Open;
@@ -27,7 +29,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-/// The longest wait before a search in a cluster without a slowdown, and what each step of the factor adds to it.
+/// The longest wait before a search in a cluster without a slowdown, and what each step of the
+/// factor adds to it.
 const DELAY_MAX: Duration = Duration::from_millis(50);
 const DELAY_PER_SLOWDOWN: Duration = Duration::from_millis(500);
 
@@ -37,8 +40,9 @@ const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
 /// The next manager is asked when the one before has not answered within this.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 
-/// Shortest time from asking the first manager to asking it again; half as much again each time, up to
-/// [`ROUND_MAX`]. A new leader declares a node down after three seconds, so the first rounds are short.
+/// Shortest time from asking the first manager to asking it again; half as much again each time, up
+/// to [`ROUND_MAX`]. A new leader declares a node down after three seconds, so the first rounds are
+/// short.
 const ROUND_MIN: Duration = Duration::from_millis(100);
 
 /// The longest time between two rounds of asking the managers.
@@ -71,7 +75,8 @@ impl Search {
         jittered(DELAY_MAX, random) + for_crowd.mul_f64(random.random())
     }
 
-    /// Asks until a manager welcomes this node. The manager of an open session is left out until that session ends.
+    /// Asks until a manager welcomes this node. The manager of an open session is left out until
+    /// that session ends.
     pub(super) async fn leader(self: Arc<Self>, mut random: StdRng) -> Open {
         let mut attempts = FuturesUnordered::new();
         let mut unanswered = BTreeSet::new();
@@ -112,7 +117,8 @@ impl Search {
                             refused.insert(addr);
                         }
                     },
-                    // The session has changed or ended, so the search goes back to its shortest pause.
+                    // The session has changed or ended, so the search goes back to its shortest
+                    // pause.
                     Ok(()) = state.changed() => {
                         round = ROUND_MIN;
                         next_round = next_round.min(Instant::now() + self.delay(&mut random));

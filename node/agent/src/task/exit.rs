@@ -1,4 +1,5 @@
-//! The end of a container: what an exit means, and how the container is replaced, stopped and removed.
+//! The end of a container: what an exit means, and how the container is replaced, stopped and
+//! removed.
 
 use super::{Driver, Held, HeldState};
 use crate::repair::{End, ExitResponse, GOOD_RUN};
@@ -30,7 +31,8 @@ impl Driver {
         if exit.at == Timestamp::default() {
             exit.at = now;
         }
-        // A new agent has no lease yet, so a missing lease alone does not show that fencing ended the container.
+        // A new agent has no lease yet, so a missing lease alone does not show that fencing ended
+        // the container.
         let lost_lease = exit.interrupted && !self.has_lease(task);
         let excuse = match (exit.fenced, rebooted, lost_lease) {
             (true, _, _) | (false, false, true) => Some(FENCED),
@@ -67,7 +69,8 @@ impl Driver {
         self.forget_unreadiness();
         self.status.ready = false;
         self.status.container = Some(exit.status(id));
-        // A restarted daemon also finds exits that are recorded already, or that the managers asked for.
+        // A restarted daemon also finds exits that are recorded already, or that the managers asked
+        // for.
         let is_known = self.status.exits.last().is_some_and(|last| last.container_id == Some(id));
         if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
             return;

@@ -33,7 +33,8 @@ impl Driver {
         self.held = Some(Held { id, state });
     }
 
-    /// Sets the task's readiness from its readiness probe or its health check, and from the ports of its routes.
+    /// Sets the task's readiness from its readiness probe or its health check, and from the ports
+    /// of its routes.
     fn judge_readiness(&mut self, spec: &TaskSpec, health: Health, was_ready: bool) {
         let conclusion = self.probes.as_ref().map(Probes::conclusion).unwrap_or_default();
         let unready = conclusion.why_unready(spec, health, was_ready);
@@ -60,7 +61,8 @@ impl Driver {
         }
     }
 
-    /// Whether an update is watching the task, which it does until the task has served for the monitor window.
+    /// Whether an update is watching the task, which it does until the task has served for the
+    /// monitor window.
     pub(super) fn is_monitored(&self, task: &Task) -> bool {
         task.monitor_ns
             .filter(|_| !self.is_past_window)
@@ -68,7 +70,8 @@ impl Driver {
             .is_some_and(|window| self.served_since.is_none_or(|since| since.elapsed() < window))
     }
 
-    /// Waits for the running container's end, a change of its health, a probe's conclusion, a new assignment.
+    /// Waits for the running container's end, a change of its health, a probe's conclusion, a new
+    /// assignment.
     pub(super) async fn follow(&mut self, task: &Task) -> Result<bool, RuntimeError> {
         let (Some(Held { id, state: HeldState::Running { running, .. } }), Some(probes)) =
             (&mut self.held, &mut self.probes)
@@ -100,7 +103,8 @@ impl Driver {
                 if self.status.ready == was_ready {
                     self.publish();
                 } else if was_ready && self.is_monitored(task) {
-                    // Without probes, the health check has failed, and the next iteration stops the container.
+                    // Without probes, the health check has failed, and the next iteration stops the
+                    // container.
                     if task.spec.probes().next().is_some() {
                         let why = self.unready.as_deref().unwrap_or_default();
                         let reason = format!("lost readiness during the update: {why}");

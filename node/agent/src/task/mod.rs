@@ -35,7 +35,8 @@ const RUNTIME_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Durati
 /// How often a task asks for a volume that is withheld.
 const WITHHELD_PERIOD: Duration = Duration::from_millis(250);
 
-/// Attempts to bring a task up before it is reported as failed, so that managers may try another node.
+/// Attempts to bring a task up before it is reported as failed, so that managers may try another
+/// node.
 const ATTEMPTS_TO_START_MAX: u32 = 5;
 
 /// The latest assignment from the managers.
@@ -81,8 +82,8 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Awaits `wait` while renewing the deadline of a container that must not outlive the node's lease. Even a
-    /// container that is asked to stop needs its whole grace period.
+    /// Awaits `wait` while renewing the deadline of a container that must not outlive the node's
+    /// lease. Even a container that is asked to stop needs its whole grace period.
     async fn leased<T>(&self, task: &Task, id: ContainerId, wait: impl Future<Output = T>) -> T {
         let fenced = task.on_partition == OnPartition::Stop;
         tokio::select! {
@@ -95,7 +96,8 @@ impl Shared {
     async fn stop(&self, task: &Task, id: ContainerId) -> Result<Exit, RuntimeError> {
         let stopped = async {
             self.runtime.stop(id).await?;
-            // `changed` also returns when the health differs from `known`, so keep asking until the container exits.
+            // `changed` also returns when the health differs from `known`, so keep asking until the
+            // container exits.
             let mut known = Health::Unchecked;
             loop {
                 match self.runtime.changed(id, known).await? {
@@ -133,12 +135,14 @@ pub(crate) struct Driver {
     is_past_window: bool,
     /// It had to wait for its start, so it replaces another task.
     was_standby: bool,
-    /// Its container may have a deadline. A volume's failover adds and removes that while the task runs.
+    /// Its container may have a deadline. A volume's failover adds and removes that while the task
+    /// runs.
     may_be_fenced: bool,
     held: Option<Held>,
     /// The probes of the running container.
     probes: Option<Probes>,
-    /// The task's earlier containers, oldest first, which are kept for their logs. There are at most `EXITS_KEPT_MAX`.
+    /// The task's earlier containers, oldest first, which are kept for their logs. There are at
+    /// most `EXITS_KEPT_MAX`.
     previous: VecDeque<ContainerId>,
     /// Containers made so far.
     made: u32,
@@ -204,7 +208,8 @@ impl Driver {
                 let state = HeldState::Running { running: Running::unchecked(0), since: None };
                 self.held = Some(Held { id, state });
                 let task = Arc::clone(&self.assignment.borrow().task);
-                // A reboot is not the program's fault, and the exit code that it caused says nothing.
+                // A reboot is not the program's fault, and the exit code that it caused says
+                // nothing.
                 let rebooted =
                     exit.interrupted && task.spec.restart.condition != RestartCondition::None;
                 self.judge_exit(&task, exit, rebooted);
@@ -219,7 +224,8 @@ impl Driver {
             let assignment = self.assignment.borrow_and_update().clone();
             // Only a renewal after this point ends a wait for the lease.
             self.renewals.mark_unchanged();
-            // A power cut can lose the last statuses on disk, and the managers ignore one that is behind theirs.
+            // A power cut can lose the last statuses on disk, and the managers ignore one that is
+            // behind theirs.
             let known = assignment.task.status.state;
             if known == TaskState::Running && self.status.state < known {
                 self.report(known, &self.status.message.clone(), None);
@@ -272,7 +278,8 @@ impl Driver {
     async fn act(&mut self, action: Action, assignment: &Assignment) -> Result<bool, RuntimeError> {
         let task = &assignment.task;
         if task.on_partition == OnPartition::Stop {
-            // After a partition the assignment can overtake the lease. The old deadline would kill the container.
+            // After a partition the assignment can overtake the lease. The old deadline would kill
+            // the container.
             if action == Action::Follow && !self.may_be_fenced && !self.has_lease(task) {
                 return Ok(self.await_lease().await);
             }
@@ -301,7 +308,8 @@ impl Driver {
         Ok(true)
     }
 
-    /// Updates the task's files for `action`. Returns false if a reboot lost them and no manager has resent them yet.
+    /// Updates the task's files for `action`. Returns false if a reboot lost them and no manager
+    /// has resent them yet.
     async fn put_files(
         &self,
         action: Action,
@@ -341,7 +349,8 @@ impl Driver {
         }
     }
 
-    /// Waits for a new assignment, at most until `until`. Returns false if the agent is shutting down.
+    /// Waits for a new assignment, at most until `until`. Returns false if the agent is shutting
+    /// down.
     async fn pause(&mut self, until: Instant) -> bool {
         tokio::select! {
             changed = self.assignment.changed() => changed.is_ok(),

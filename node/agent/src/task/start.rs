@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a replacement without a probe or health check stays out of rotation while it listens on no port.
-/// A program that never listens costs each batch of an update this time.
+/// How long a replacement without a probe or health check stays out of rotation while it listens on
+/// no port. A program that never listens costs each batch of an update this time.
 const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Bounds of the time between two reports of a pull's progress. Each is a write to the store, so a long pull reports less often.
+/// Bounds of the time between two reports of a pull's progress. Each is a write to the store, so a
+/// long pull reports less often.
 const PULL_REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
 const PULL_REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
 
@@ -62,7 +63,8 @@ impl Driver {
             .then(|| self.shared.lease.deadline())
             .flatten();
         let mut task = task.clone();
-        // Once the task has run, its volumes hold data. One may be missing after a reboot, if its disk is not mounted.
+        // Once the task has run, its volumes hold data. One may be missing after a reboot, if its
+        // disk is not mounted.
         let has_run = self.status.state == TaskState::Running;
         task.volumes.iter_mut().for_each(|volume| volume.must_exist |= has_run);
         let id = self.shared.runtime.create(&task, self.made, deadline).await?;
@@ -82,7 +84,8 @@ impl Driver {
         }
         let permit = self.shared.starts.acquire().await;
         if task.on_partition == OnPartition::Stop {
-            // Making the container, and the wait for this permit, may have outlived the deadline that it was made with.
+            // Making the container, and the wait for this permit, may have outlived the deadline
+            // that it was made with.
             match self.shared.lease.deadline() {
                 Some(deadline) if self.has_lease(task) => {
                     self.shared.runtime.renew(id, deadline).await?;
@@ -114,8 +117,8 @@ impl Driver {
         self.is_monitored(task) || self.was_standby || was_interrupted
     }
 
-    /// Handles a program that can't be started. The first start fails the task, and later ones follow the restart
-    /// policy.
+    /// Handles a program that can't be started. The first start fails the task, and later ones
+    /// follow the restart policy.
     pub(super) fn start_failed(&mut self, task: &Task, exit_code: i32, reason: String) {
         if self.status.state < TaskState::Running {
             self.report(TaskState::Failed, "could not be started", Some(reason));

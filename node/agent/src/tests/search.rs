@@ -75,7 +75,8 @@ async fn only_a_far_node_waits_longer_before_it_ends_its_session() {
     }
 }
 
-/// The first of two managers, in a cluster whose heartbeats are 8 s apart. It has answered one of them.
+/// The first of two managers, in a cluster whose heartbeats are 8 s apart. It has answered one of
+/// them.
 async fn leader_of_a_large_cluster(fixture: &mut Fixture) -> Manager {
     let stream = fixture.sessions.recv().await.unwrap();
     let mut leader = Manager::welcome(stream, SLOWDOWN_MAX, Vec::new()).await;

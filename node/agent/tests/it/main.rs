@@ -1,4 +1,5 @@
-//! Tasks on the real engine and the real shim. Needs root; the binary of these tests is its own shim.
+//! Tasks on the real engine and the real shim. Needs root; the binary of these tests is its own
+//! shim.
 
 #![expect(clippy::unwrap_used, reason = "a test ends at what it did not expect")]
 
@@ -11,7 +12,8 @@ mod tasks;
 
 use std::process::ExitCode;
 
-/// The harness is our own, so that the same binary can be the shim: a shim must be single-threaded from its start.
+/// The harness is our own, so that the same binary can be the shim: a shim must be single-threaded
+/// from its start.
 fn main() -> ExitCode {
     if let Some(code) = shared::as_shim() {
         return code;

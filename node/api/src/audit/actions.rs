@@ -1,7 +1,7 @@
 //! What each route is called in the audit log, and when it is recorded.
 //!
-//! A route that is not listed here is recorded all the same, under its method and path: always if it may write or hands
-//! out a secret, and otherwise when it is refused.
+//! A route that is not listed here is recorded all the same, under its method and path: always if
+//! it may write or hands out a secret, and otherwise when it is refused.
 
 use http::Method;
 use shoal_history::audit::Record;
@@ -16,8 +16,8 @@ const ALWAYS: [&str; 6] = ["providers", "audit", "access", "access-tokens", "all
 /// The route behind which the names of images hide their verbs.
 const IMAGE_VERBS: &str = "* /images/{}";
 
-/// Each route's method and path, without [`PREFIX`] and without the names of its parameters. One of the kind `Read` changes
-/// nothing, or only prepares another that is recorded.
+/// Each route's method and path, without [`PREFIX`] and without the names of its parameters. One of
+/// the kind `Read` changes nothing, or only prepares another that is recorded.
 const ROUTES: &[(&str, AuditKind, &str)] = &[
     ("POST /auth", Read, "check registry login"),
     ("POST /build", Write, "build image"),
@@ -190,7 +190,8 @@ pub(crate) struct Action {
 }
 
 impl Action {
-    /// The action of a row of the route table. A row without a method writes if it needs the permission for that.
+    /// The action of a row of the route table. A row without a method writes if it needs the
+    /// permission for that.
     pub(crate) fn of(
         method: Option<&Method>,
         path: &str,

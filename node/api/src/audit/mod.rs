@@ -1,7 +1,8 @@
 //! Records requests in the audit log. See docs/reference/audit.md.
 //!
-//! The route table sends every request through [`recorded`], so no route can do without. `actions` says what each route
-//! is called and when it is recorded. Handlers add what only they know through `api.audit`.
+//! The route table sends every request through [`recorded`], so no route can do without. `actions`
+//! says what each route is called and when it is recorded. Handlers add what only they know through
+//! `api.audit`.
 
 mod actions;
 
@@ -29,7 +30,8 @@ use shoal_wire::v1::{ErrorCode, word};
 use std::net::SocketAddr;
 use tokio_util::sync::CancellationToken;
 
-/// The key with which a line of Docker's progress reports a failure. Inside a text its quotes would be escaped.
+/// The key with which a line of Docker's progress reports a failure. Inside a text its quotes would
+/// be escaped.
 const PROGRESS_FAILURE: &[u8] = br#""errorDetail":"#;
 
 /// A request that has begun. If it is dropped before its end, its outcome is unknown.
@@ -114,8 +116,9 @@ pub(crate) async fn recorded(
     Ok(response)
 }
 
-/// Records a request, such as a restore, if it has made this node a manager that records. A machine that has an audit log
-/// records it in any case, because the cluster that it now has may be one that does not.
+/// Records a request, such as a restore, if it has made this node a manager that records. A machine
+/// that has an audit log records it in any case, because the cluster that it now has may be one
+/// that does not.
 async fn recorded_afterwards(
     api: Api,
     request: Request,
@@ -143,7 +146,8 @@ pub(crate) fn refused(api: &Api, words: &'static str) {
     trail_of(api, &api.caller, AuditKind::Write, words).end(AuditOutcome::Refused, Some(reason));
 }
 
-/// Records that somebody was turned away at the port for people, before any route. `shown` is what it has tried.
+/// Records that somebody was turned away at the port for people, before any route. `shown` is what
+/// it has tried.
 pub(crate) fn stranger_refused(
     api: &Api,
     address: SocketAddr,
@@ -176,12 +180,14 @@ fn is_recording(api: &Api, when: When) -> bool {
     recording(api).is_some_and(|is_on| is_on || when == When::Always)
 }
 
-/// `None` on a node that is no manager, and for a request through a tunnel, which the manager at the other end has recorded.
+/// `None` on a node that is no manager, and for a request through a tunnel, which the manager at
+/// the other end has recorded.
 fn recording(api: &Api) -> Option<bool> {
     api.audit.ops.as_ref().filter(|_| api.caller.confinement.is_none())?.is_recording()
 }
 
-/// Names the object of a request that no handler will see. The trail itself looks up an object of the cluster in the path.
+/// Names the object of a request that no handler will see. The trail itself looks up an object of
+/// the cluster in the path.
 async fn name_refused(api: &Api, noun: Noun, in_path: Option<&str>, asked: Option<Asked>) {
     if let Some(text) = in_path {
         return name_container(api, noun, text).await;
@@ -225,7 +231,8 @@ fn outcome_of(response: &Response) -> (AuditOutcome, Option<String>) {
     (outcome, Some(word(&code)))
 }
 
-/// The status of a streamed answer is sent before its work is done, so the outcome is that of its body.
+/// The status of a streamed answer is sent before its work is done, so the outcome is that of its
+/// body.
 fn until_its_end(response: Response, pending: Pending, stopping: CancellationToken) -> Response {
     let media_type = response.headers().get(CONTENT_TYPE);
     let is_progress = media_type.is_some_and(|media_type| media_type == crate::stream::JSON);

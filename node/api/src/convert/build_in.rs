@@ -152,7 +152,8 @@ fn host(params: &Params) -> ApiResult<HostConfig> {
     host_config(host, &BodyPath::root(Dialect::Docker(Default::default())))
 }
 
-/// Clients send all credentials that they have. One that can't be used must not fail a build that does not need it.
+/// Clients send all credentials that they have. One that can't be used must not fail a build that
+/// does not need it.
 fn credentials(headers: &HeaderMap) -> BTreeMap<String, RegistryAuth> {
     let all = header_object(headers, "x-registry-config").unwrap_or_default();
     let usable = all.iter().filter_map(|(server, entry)| {

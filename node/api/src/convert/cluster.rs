@@ -29,8 +29,8 @@ pub(crate) fn accepts_label_routes(body: &wire::SwarmSpec) -> bool {
     body.labels_to_settings().is_ok() && body.shoal.traefik_reviewed == Some(true)
 }
 
-/// Reads the settings, and the authority that the user brings. Absent or zero fields keep their value from `base`,
-/// except for labels and external authorities.
+/// Reads the settings, and the authority that the user brings. Absent or zero fields keep their
+/// value from `base`, except for labels and external authorities.
 pub(crate) fn read_spec(
     mut body: wire::SwarmSpec,
     base: &ClusterSpec,
@@ -207,7 +207,8 @@ fn write_spec(spec: &ClusterSpec) -> wire::SwarmSpec {
     }
 }
 
-/// Writes the cluster without its join tokens. `shoal_fields` keeps Shoal's own settings out of the labels.
+/// Writes the cluster without its join tokens. `shoal_fields` keeps Shoal's own settings out of the
+/// labels.
 pub(crate) fn write(cluster: &Cluster, shoal_fields: bool) -> wire::Swarm {
     let mut spec = write_spec(&cluster.spec);
     if !shoal_fields {

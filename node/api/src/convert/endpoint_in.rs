@@ -20,7 +20,8 @@ pub(crate) fn endpoints(config: NetworkingConfig, at: &BodyPath) -> ApiResult<Ve
     all.map(|(name, settings)| endpoint(&name, settings, &at.field(&name))).collect()
 }
 
-/// Reads the settings in one network. They may come from an inspection, whose other fields are ignored.
+/// Reads the settings in one network. They may come from an inspection, whose other fields are
+/// ignored.
 pub(crate) fn endpoint(
     network: &str,
     settings: EndpointSettings,
@@ -32,8 +33,8 @@ pub(crate) fn endpoint(
     preferred.extend(parsed::<IpAddr>(&settings.ip_address, at, "IPAddress", "an address")?);
     let ipv6 = &settings.global_ipv6_address;
     preferred.extend(parsed::<IpAddr>(ipv6, at, "GlobalIPv6Address", "an address")?);
-    // Hardware addresses are derived from IPv4 addresses. A derived one is not kept, because it would collide with that
-    // of the next container that gets the IPv4 address.
+    // Hardware addresses are derived from IPv4 addresses. A derived one is not kept, because it
+    // would collide with that of the next container that gets the IPv4 address.
     let is_derived = |mac: &Mac| match preferred.first() {
         Some(IpAddr::V4(address)) => mac.0.ends_with(&address.octets()),
         _ => false,

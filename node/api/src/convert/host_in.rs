@@ -186,7 +186,8 @@ fn port_bindings(
         let mut bindings = at.each(&key, bindings, port_binding)?;
         if bindings.is_empty() {
             if at.version().since(52) {
-                // Shoal has no such plan, but moby's integration tests compare this text word for word.
+                // Shoal has no such plan, but moby's integration tests compare this text word for
+                // word.
                 at.warn(format!(
                     "Following container port(s) have an empty list of port-bindings: {port}. \
                      Such bindings will be discarded in a future version."

@@ -35,7 +35,8 @@ pub(crate) fn body_reader(request: Request) -> impl tokio::io::AsyncRead + Send 
     Box::pin(StreamReader::new(data.map_err(std::io::Error::other)))
 }
 
-/// Reads the credentials of a pull or push. As in Docker, a malformed header means none: aiodocker sends `placeholder`.
+/// Reads the credentials of a pull or push. As in Docker, a malformed header means none: aiodocker
+/// sends `placeholder`.
 pub(crate) fn registry_auth(headers: &HeaderMap) -> Option<RegistryAuth> {
     let header = headers.get("x-registry-auth")?.to_str().ok()?;
     let read = RegistryAuth::from_header(header);

@@ -133,7 +133,8 @@ fn config(stored: &Value, version: ApiVersion) -> Map<String, Value> {
     out
 }
 
-/// Writes `GET /images/{name}/history`: newest first. `line` is the image, followed by its ancestors.
+/// Writes `GET /images/{name}/history`: newest first. `line` is the image, followed by its
+/// ancestors.
 pub(crate) fn history(line: &[Image]) -> Vec<wire::HistoryItem> {
     let Some(image) = line.first() else { return Vec::new() };
     let mut layers = image.layers.iter();

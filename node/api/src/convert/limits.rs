@@ -1,4 +1,5 @@
-//! Resource limits, which stand flat in `HostConfig` and in the body of an update, in both directions.
+//! Resource limits, which stand flat in `HostConfig` and in the body of an update, in both
+//! directions.
 
 use crate::body::BodyPath;
 use crate::error::ApiResult;

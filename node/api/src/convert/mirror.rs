@@ -11,7 +11,8 @@ pub(crate) trait Mirror {
     fn mirror(self) -> Self::Other;
 }
 
-/// Implements [`Mirror`] in one direction. The match is exhaustive, so a new variant must be added here.
+/// Implements [`Mirror`] in one direction. The match is exhaustive, so a new variant must be added
+/// here.
 macro_rules! one_way {
     ($from:ty => $to:ty: $($variant:ident)*) => {
         impl Mirror for $from {

@@ -158,7 +158,8 @@ pub(crate) fn inspect(view: &NetworkView, around: &Around<'_>) -> wire::Network 
     }
 }
 
-/// Docker lists the endpoint that balances a node's connections among the containers. Here that is the gateway.
+/// Docker lists the endpoint that balances a node's connections among the containers. Here that is
+/// the gateway.
 fn balancer(network: &Network) -> wire::NetworkContainer {
     let Subnets { ipv4, gateway, ipv6, gateway_ipv6, .. } = network.subnets;
     let ipv6 =
@@ -208,7 +209,8 @@ fn address(known: &NodeView) -> String {
     known.node.status.addr.clone()
 }
 
-/// Services by name with their tasks; containers that no service owns stand under the empty name, as in Docker.
+/// Services by name with their tasks; containers that no service owns stand under the empty name,
+/// as in Docker.
 fn services(view: &NetworkView, around: &Around<'_>) -> BTreeMap<String, wire::NetworkService> {
     let entry = |owner: Option<ServiceId>, vip: String| {
         let ends = view.endpoints.iter().filter(|end| end.service.map(|(id, _)| id) == owner);
@@ -253,7 +255,8 @@ fn host(nodes: &[NodeView], id: NodeId) -> String {
 
 /// Docker's endpoints have ids of their own; ours are identified by owner and network.
 pub(crate) fn endpoint_id(owner: &str, network: &str) -> String {
-    // FNV-1a, four times with different beginnings: the text only has to be stable, and differ where they differ.
+    // FNV-1a, four times with different beginnings: the text only has to be stable, and differ
+    // where they differ.
     const PRIME: u64 = 0x100_0000_01b3;
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     let hash = |round: u64| {

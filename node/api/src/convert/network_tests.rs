@@ -348,7 +348,8 @@ fn a_task_shows_its_networks_with_their_prefixes() {
 
 #[test]
 fn a_container_names_networks_of_the_cluster_with_its_requests() {
-    // The body that `docker run --network back --ip 10.0.5.9 --network-alias x --network front` sends.
+    // The body that `docker run --network back --ip 10.0.5.9 --network-alias x --network front`
+    // sends.
     let body = json!({
         "Image": "a",
         "HostConfig": {"NetworkMode": "back"},

@@ -1,4 +1,5 @@
-//! Settings of a service that Swarm runs, although they are odd or have no effect here. They get a warning.
+//! Settings of a service that Swarm runs, although they are odd or have no effect here. They get a
+//! warning.
 
 use super::service_networks::NamedNetwork;
 use shoal_model::network::{ENDPOINT_INTERFACE_NAME, is_alias};
@@ -11,7 +12,8 @@ const CLOUD_LOG_DRIVERS: [&str; 3] = ["awslogs", "gcplogs", "splunk"];
 const ALL_TASKS: u32 = 1_000;
 const PERMISSION_BITS: u32 = 0o777;
 
-/// Replaces what the managers and nodes would not take by what Swarm makes of it. Returns the warnings.
+/// Replaces what the managers and nodes would not take by what Swarm makes of it. Returns the
+/// warnings.
 pub(super) fn settle(spec: &mut ServiceSpec, networks: &mut [NamedNetwork]) -> Vec<String> {
     let mut warnings = Vec::from_iter(spec.task.restart.unreachable_limit());
     let mut warn = |text: &str| warnings.push(text.to_owned());

@@ -7,7 +7,8 @@ use shoal_model::{Resources, Task, TaskSpec};
 use shoal_wire::docker::task_spec::{self as wire, GenericResource};
 use std::collections::BTreeMap;
 
-/// Reads the limits and reservations, and the reserved generic resources in the form of [`TaskSpec::generic_resources`].
+/// Reads the limits and reservations, and the reserved generic resources in the form of
+/// [`TaskSpec::generic_resources`].
 pub(super) fn read(
     spec: wire::ResourceRequirements,
     at: &BodyPath,

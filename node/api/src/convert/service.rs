@@ -26,7 +26,8 @@ pub(crate) struct ServiceDetail {
     pub(crate) status: bool,
     /// Defaults in place of absent fields (`insertDefaults=true`).
     pub(crate) defaults: bool,
-    /// Shoal's own settings in their fields. Otherwise the specs have the form that Docker's clients can send back.
+    /// Shoal's own settings in their fields. Otherwise the specs have the form that Docker's
+    /// clients can send back.
     pub(crate) shoal_fields: bool,
 }
 
@@ -128,9 +129,10 @@ fn write_filled(config: &UpdateConfig) -> wire::UpdateConfig {
     }
 }
 
-/// Takes the inserted defaults out of the update settings of a spec that a client has read with `insertDefaults`, as
-/// Docker's SDK for Python does. They are not the user's words, and must go when the service gains data or loses its
-/// route. Such a spec is known by the rollback config that was made up for it.
+/// Takes the inserted defaults out of the update settings of a spec that a client has read with
+/// `insertDefaults`, as Docker's SDK for Python does. They are not the user's words, and must go
+/// when the service gains data or loses its route. Such a spec is known by the rollback config that
+/// was made up for it.
 pub(crate) fn remove_inserted_defaults(body: &mut wire::ServiceSpec, stored: &Service) {
     let inserted = with_defaults(stored);
     let is_echo = body.update_config == inserted.update_config

@@ -52,7 +52,8 @@ pub(super) fn write(spec: &TaskSpec) -> Vec<NetworkAttachmentConfig> {
         .collect()
 }
 
-/// Puts a task into its networks. Those of the cluster are found by id, then by name, then by a prefix of the id.
+/// Puts a task into its networks. Those of the cluster are found by id, then by name, then by a
+/// prefix of the id.
 pub(crate) fn resolve(
     named: Vec<NamedNetwork>,
     known: &[(NetworkId, NetworkSpec)],

@@ -1,5 +1,5 @@
-//! Reads and writes the spec of a service. What is written reads back as the same spec, so that a client may read,
-//! modify and write.
+//! Reads and writes the spec of a service. What is written reads back as the same spec, so that a
+//! client may read, modify and write.
 
 use super::mirror::Mirror as _;
 use super::service_networks::{self, NamedNetwork};
@@ -36,7 +36,8 @@ impl ReadSpec {
         &self.spec.name
     }
 
-    /// Keeps the replicas of the service that the spec updates, unless the spec has a number of its own.
+    /// Keeps the replicas of the service that the spec updates, unless the spec has a number of its
+    /// own.
     pub(crate) fn keep_replicas_of(&mut self, stored: &ServiceSpec) {
         if self.lacks_replicas && stored.mode_name() == self.spec.mode_name() {
             self.spec.mode = stored.mode.clone();
@@ -51,7 +52,8 @@ impl ReadSpec {
     }
 }
 
-/// Reads the body of a service's creation or change. Shoal's own settings may be in their fields or in labels.
+/// Reads the body of a service's creation or change. Shoal's own settings may be in their fields or
+/// in labels.
 pub(crate) fn read(mut body: wire::ServiceSpec, at: &BodyPath) -> ApiResult<ReadSpec> {
     body.labels_to_settings().map_err(|err| at.label_error(err))?;
     let omitted = OmittedSections {
@@ -90,7 +92,8 @@ pub(crate) fn read(mut body: wire::ServiceSpec, at: &BodyPath) -> ApiResult<Read
     Ok(ReadSpec { spec, networks, lacks_replicas })
 }
 
-/// Writes a spec, with Shoal's own settings in their fields, and without the sections that the client omitted.
+/// Writes a spec, with Shoal's own settings in their fields, and without the sections that the
+/// client omitted.
 pub(crate) fn write(spec: &ServiceSpec) -> wire::ServiceSpec {
     let mut out = write_whole(spec);
     out.endpoint_spec.take_if(|_| spec.omitted.endpoint);
@@ -180,7 +183,8 @@ fn read_update(
     })
 }
 
-/// What the user has left open stays open, so that a client which writes the spec back does not fix the defaults.
+/// What the user has left open stays open, so that a client which writes the spec back does not fix
+/// the defaults.
 pub(super) fn write_update(config: &UpdateConfig) -> wire::UpdateConfig {
     wire::UpdateConfig {
         parallelism: config.parallelism,

@@ -12,7 +12,8 @@ const CONTAINER: &str = "TaskTemplate.ContainerSpec";
 
 type Leaves = BTreeMap<String, Value>;
 
-/// `Field`, `Old` and `New` of each difference; unset values are null. Without `old`, compares with the defaults.
+/// `Field`, `Old` and `New` of each difference; unset values are null. Without `old`, compares with
+/// the defaults.
 pub(crate) fn changes(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,

@@ -5,7 +5,8 @@ use shoal_engine::info::{ContainerStats, InterfaceStats};
 use shoal_model::ContainerId;
 use shoal_wire::docker::stats as wire;
 
-/// Writes one sample with the one before it, which the client takes rates from. A container that does not run has none.
+/// Writes one sample with the one before it, which the client takes rates from. A container that
+/// does not run has none.
 pub(crate) fn stats(
     (id, name): (ContainerId, &str),
     sample: Option<&ContainerStats>,

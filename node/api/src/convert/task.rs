@@ -73,8 +73,8 @@ fn status(task: &Task) -> wire::TaskStatus {
     }
 }
 
-/// Docker shows a task with a health check as starting until it is healthy. We do so whenever a task is not ready,
-/// unless the reason is that it is being stopped.
+/// Docker shows a task with a health check as starting until it is healthy. We do so whenever a
+/// task is not ready, unless the reason is that it is being stopped.
 fn shown_state(task: &Task) -> TaskState {
     match (task.status.state, task.status.ready) {
         (TaskState::Running, false) if task.desired <= TaskState::Running => TaskState::Starting,

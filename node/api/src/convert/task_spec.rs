@@ -68,7 +68,8 @@ pub(super) fn write(spec: &TaskSpec) -> wire::TaskSpec {
     }
 }
 
-/// Docker's daemon writes `Healthcheck`, but its published schema has `HealthCheck`. Clients read one or the other.
+/// Docker's daemon writes `Healthcheck`, but its published schema has `HealthCheck`. Clients read
+/// one or the other.
 pub(super) fn add_healthcheck_alias(spec: &mut wire::TaskSpec) {
     spec.container_spec.healthcheck_alias = spec.container_spec.healthcheck.clone();
 }

@@ -225,7 +225,8 @@ fn write_failed_rehearsal(failure: &FailedRehearsal) -> restore::FailedRehearsal
 }
 
 fn write_operation(volume: &Volume, operation: &Operation, node: String) -> wire::VolumeOperation {
-    // After the switch the target is the holder in any case, and only the former data tells where it came from.
+    // After the switch the target is the holder in any case, and only the former data tells where
+    // it came from.
     let former = volume.status.former.iter().find(|former| former.epoch + 1 == volume.epoch);
     let former = former.filter(|_| operation.step == Step::Activating);
     let stays = former.map_or(volume.node_id, |former| former.node_id) == operation.target;

@@ -1,4 +1,5 @@
-//! HTTP on one connection: the version prefix, the way to the route table, and the headers of every answer.
+//! HTTP on one connection: the version prefix, the way to the route table, and the headers of every
+//! answer.
 
 use crate::connections::Connection;
 use crate::edge::table::Table;
@@ -151,7 +152,8 @@ fn with_daemon_headers(mut response: Response) -> Response {
     response
 }
 
-/// Whether the path reads, creates, updates or removes one service, secret or config, which takes little work.
+/// Whether the path reads, creates, updates or removes one service, secret or config, which takes
+/// little work.
 fn is_about_one_object(path: &str) -> bool {
     match path.split('/').collect::<Vec<_>>()[..] {
         ["", kind, _] | ["", kind, _, "update"] => {
@@ -161,8 +163,9 @@ fn is_about_one_object(path: &str) -> bool {
     }
 }
 
-/// Parsing and filtering take as long as the request says. A large one therefore leaves the runtime's threads, which also
-/// send the node's heartbeats. So does a request that has had to wait for its turn, unless it is about one object.
+/// Parsing and filtering take as long as the request says. A large one therefore leaves the
+/// runtime's threads, which also send the node's heartbeats. So does a request that has had to wait
+/// for its turn, unless it is about one object.
 async fn schedule(table: Table, api: Api, request: Request) -> Response {
     let uri = request.uri().clone();
     let turn = api.turns.take(&api.caller, uri.path()).await;

@@ -1,6 +1,8 @@
-//! Where the API listens, and who may connect: unix sockets by credentials, TCP by client certificate only.
+//! Where the API listens, and who may connect: unix sockets by credentials, TCP by client
+//! certificate only.
 //!
-//! The server sees every client as a unix stream with its [`Caller`]. A TLS client is relayed through a socket pair.
+//! The server sees every client as a unix stream with its [`Caller`]. A TLS client is relayed
+//! through a socket pair.
 
 use super::{peer, tls_relay};
 use crate::caller::{Caller, Permission};
@@ -23,11 +25,13 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-/// Clients that have not shown a certificate yet. The oldest makes room, so strangers can't use up descriptors.
+/// Clients that have not shown a certificate yet. The oldest makes room, so strangers can't use up
+/// descriptors.
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const SOCKET_MODE: u32 = 0o660;
-/// The read-only socket is guarded by its directory. Any user of a container that has the file mounted can then use it.
+/// The read-only socket is guarded by its directory. Any user of a container that has the file
+/// mounted can then use it.
 const READ_ONLY_SOCKET_MODE: u32 = 0o666;
 const READ_ONLY_DIRECTORY_MODE: u32 = 0o750;
 
@@ -103,7 +107,8 @@ impl TlsFiles {
     }
 }
 
-/// A listening socket. Clients wait in its queue until a server takes it. Its constructors need a runtime.
+/// A listening socket. Clients wait in its queue until a server takes it. Its constructors need a
+/// runtime.
 pub struct Listener {
     kind: Kind,
     /// Set for a unix socket with full access.
@@ -117,7 +122,8 @@ enum Kind {
 }
 
 impl Listener {
-    /// Listens at `socket` for root and `group`. The path leads here until the [`SocketFile`] is dropped.
+    /// Listens at `socket` for root and `group`. The path leads here until the [`SocketFile`] is
+    /// dropped.
     pub fn unix(socket: &Path, group: Option<&str>) -> Result<(Self, SocketFile), BindError> {
         let gid = group_id(group)?;
         let (listener, file) = bind(socket, gid, SOCKET_MODE)?;
@@ -125,8 +131,8 @@ impl Listener {
         Ok((Self { kind, path: Some(socket.to_owned()) }, file))
     }
 
-    /// Listens at `socket` for callers that may only read. The socket's directory must be used for nothing else: it is
-    /// created if it is missing, and closed to all but root and `group`.
+    /// Listens at `socket` for callers that may only read. The socket's directory must be used for
+    /// nothing else: it is created if it is missing, and closed to all but root and `group`.
     pub fn read_only(socket: &Path, group: Option<&str>) -> Result<(Self, SocketFile), BindError> {
         let gid = group_id(group)?.unwrap_or_else(|| nix::unistd::getegid().as_raw());
         let directory = socket.parent().unwrap_or(socket);
@@ -209,7 +215,8 @@ impl Listener {
                 let clients = clients.clone();
                 handshakes.push_back(shoal_spawn::spawn(async move {
                     match handshake.await.unwrap_or_else(|late| Err(late.into())) {
-                        // The relay ends when either side closes or fails, so its result is of no interest.
+                        // The relay ends when either side closes or fails, so its result is of no
+                        // interest.
                         Ok(stream) => drop(shoal_spawn::spawn(relay(stream, clients))),
                         Err(err) => tracing::debug!(%peer, %err, "refused a TLS client"),
                     }

@@ -1,8 +1,9 @@
 //! Where requests enter: who is calling, which permission a route needs, and what a reader may see.
 //!
-//! A listener yields a connection with its [`crate::caller::Caller`]. The route table checks the caller's permission before a
-//! handler sees the request. The leader decides about the objects of the cluster. A handler that asks a node or
-//! the engine itself keeps the answer to the stacks that the caller sees.
+//! A listener yields a connection with its [`crate::caller::Caller`]. The route table checks the
+//! caller's permission before a handler sees the request. The leader decides about the objects of
+//! the cluster. A handler that asks a node or the engine itself keeps the answer to the stacks that
+//! the caller sees.
 
 pub(crate) mod exchange;
 pub(crate) mod listener;

@@ -1,4 +1,5 @@
-//! The reference of the API, generated from the route table: OpenAPI for `/shoal/v1`, and all routes' permissions.
+//! The reference of the API, generated from the route table: OpenAPI for `/shoal/v1`, and all
+//! routes' permissions.
 
 use super::table::{Description, Route};
 use schemars::generate::SchemaSettings;

@@ -73,7 +73,8 @@ fn peer_groups(stream: &UnixStream) -> std::io::Result<Vec<libc::gid_t>> {
     }
 }
 
-/// The name of the peer's user, from /etc/passwd. A user without an entry there is called by number, as in `uid 1000`.
+/// The name of the peer's user, from /etc/passwd. A user without an entry there is called by
+/// number, as in `uid 1000`.
 pub(crate) fn user_name(stream: &UnixStream) -> String {
     let Ok(peer) = stream.peer_cred() else { return "unknown".to_owned() };
     let uid = peer.uid().to_string();

@@ -1,8 +1,9 @@
 //! Removes everything that may hold a password from the values that a reader gets.
 //!
-//! Each function builds a new value from the fields that are known to be harmless. A field that is added later is
-//! therefore hidden until somebody lists it here, or else fails to compile. Labels are shown, because discovery needs
-//! them. The errors of tasks and containers are not, because they quote commands, mount options and probes' output.
+//! Each function builds a new value from the fields that are known to be harmless. A field that is
+//! added later is therefore hidden until somebody lists it here, or else fails to compile. Labels
+//! are shown, because discovery needs them. The errors of tasks and containers are not, because
+//! they quote commands, mount options and probes' output.
 
 use crate::caller::Caller;
 use shoal_engine::info::{Health, VolumeInfo};
@@ -18,7 +19,8 @@ use std::sync::Arc;
 /// The attribute of a service's event that says why the leader has changed it.
 const REASON_ATTRIBUTE: &str = "reason";
 
-/// A value of this node that has a form for readers. [`shoal_model::redact`] has those of the managers.
+/// A value of this node that has a form for readers. [`shoal_model::redact`] has those of the
+/// managers.
 pub(crate) trait Redact {
     fn redacted(self) -> Self;
 }
@@ -159,7 +161,8 @@ impl Redact for Event {
     }
 }
 
-/// The journals of 0.1.0 have the program of an exec in its action. So of an action that is not known, only the first word stays.
+/// The journals of 0.1.0 have the program of an exec in its action. So of an action that is not
+/// known, only the first word stays.
 fn visible_action(action: &str) -> &str {
     if ["health_status: healthy", "health_status: unhealthy"].contains(&action) {
         return action;
@@ -167,8 +170,8 @@ fn visible_action(action: &str) -> &str {
     action.split([':', ' ']).next().unwrap_or_default()
 }
 
-/// Makes a reader's filters for hidden texts match nothing. A node filters before it takes the newest events, so the
-/// events that are missing would otherwise confirm a guess.
+/// Makes a reader's filters for hidden texts match nothing. A node filters before it takes the
+/// newest events, so the events that are missing would otherwise confirm a guess.
 pub(crate) fn event_filters(filters: &mut BTreeMap<String, Vec<String>>) {
     for (key, values) in filters {
         let is_hidden = |value: &str| match key.as_str() {

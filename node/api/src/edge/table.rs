@@ -1,6 +1,7 @@
 //! The rows of the route table, and the router that enforces their permissions.
 //!
-//! A handler can be reached only through a [`Route`], and every constructor of one takes its [`Needs`]: a permission, and who may use it.
+//! A handler can be reached only through a [`Route`], and every constructor of one takes
+//! its [`Needs`]: a permission, and who may use it.
 
 use super::way_out;
 use crate::asked::Asked;
@@ -40,10 +41,12 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Marks a route whose answer can hold a token, a key, or anything about a mounted secret. A caller with a limit is refused it.
+    /// Marks a route whose answer can hold a token, a key, or anything about a mounted secret. A
+    /// caller with a limit is refused it.
     ///
-    /// The routes by which an admin makes an invitation, an access token or a receiver of alerts are not marked. The
-    /// dashboard needs them, and each answers only with what that request has made.
+    /// The routes by which an admin makes an invitation, an access token or a receiver of alerts
+    /// are not marked. The dashboard needs them, and each answers only with what that request has
+    /// made.
     pub(crate) fn secret(self) -> Self {
         Self { is_secret: true, ..self }
     }
@@ -61,7 +64,8 @@ enum Target {
     Grpc(ServeGrpc),
 }
 
-/// What the OpenAPI document says about a route. A schema is `None` where the route has no such part.
+/// What the OpenAPI document says about a route. A schema is `None` where the route has no such
+/// part.
 #[derive(Clone, Copy)]
 pub(super) struct Description {
     pub(super) operation: Operation,
@@ -157,7 +161,8 @@ impl Table {
         })
     }
 
-    /// Serves gRPC on a connection. `None` if the caller may not use it, and the connection is then closed.
+    /// Serves gRPC on a connection. `None` if the caller may not use it, and the connection is then
+    /// closed.
     pub(crate) fn serve_grpc(
         &self,
         api: Api,

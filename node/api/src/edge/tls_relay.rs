@@ -11,10 +11,12 @@ use tokio_rustls::server::TlsStream;
 
 const KEEPALIVE_IDLE_S: u32 = 30;
 const BUFFER_BYTES: usize = 32 << 10;
-/// What is read from a client before it is trusted. The largest head of a request fits, with the body of a login.
+/// What is read from a client before it is trusted. The largest head of a request fits, with the
+/// body of a login.
 const UNTRUSTED_BYTES_MAX: u64 = 96 << 10;
 
-/// Ends when either side closes or fails. Beyond its first bytes, the client is read only once `trusted` has ended.
+/// Ends when either side closes or fails. Beyond its first bytes, the client is read only once
+/// `trusted` has ended.
 pub(super) async fn relay(
     mut tls: TlsStream<TcpStream>,
     mut server: UnixStream,
@@ -29,7 +31,8 @@ pub(super) async fn relay(
     let (from_client, mut to_client) = tokio::io::split(&mut tls);
     let (from_server, mut to_server) = server.split();
     let requests = async {
-        // The server may stop reading before its last answer has been relayed, so a failure here ends nothing.
+        // The server may stop reading before its last answer has been relayed, so a failure here
+        // ends nothing.
         let mut first = from_client.take(UNTRUSTED_BYTES_MAX);
         if tokio::io::copy(&mut first, &mut to_server).await.is_ok() && first.limit() == 0 {
             trusted.await;

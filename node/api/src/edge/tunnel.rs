@@ -1,5 +1,6 @@
-//! The node's side of `svc exec`, `svc run`, `svc cp` and `svc port-forward`: lets a manager into one task, and nowhere else.
-//! A build for this node's platform comes the same way, and reaches only the builder.
+//! The node's side of `svc exec`, `svc run`, `svc cp` and `svc port-forward`: lets a manager into
+//! one task, and nowhere else. A build for this node's platform comes the same way, and reaches
+//! only the builder.
 
 use super::listener::Client;
 use crate::caller::{Caller, Confinement, Permission};
@@ -39,7 +40,8 @@ enum FarEnd {
     Port(PortEnd),
 }
 
-/// Resets its connection unless the tunnel has ended well, so that the program does not take a part for the whole.
+/// Resets its connection unless the tunnel has ended well, so that the program does not take a part
+/// for the whole.
 struct PortEnd {
     stream: TcpStream,
     is_whole: bool,
@@ -157,7 +159,8 @@ impl TunnelClients {
     pub(crate) async fn admit(&mut self, clients: &mpsc::Sender<Client>) {
         while let Some((caller, socket)) = self.0.recv().await {
             match UnixStream::from_std(socket) {
-                // Sending fails only while the server stops, and the manager then sees the tunnel close.
+                // Sending fails only while the server stops, and the manager then sees the tunnel
+                // close.
                 Ok(socket) => drop(clients.send((socket, caller)).await),
                 Err(err) => tracing::warn!(%err, "a tunnel into a task was dropped"),
             }
@@ -165,8 +168,9 @@ impl TunnelClients {
     }
 }
 
-/// Whether the caller's connection is a tunnel that ends after one request. The manager reads only the start of the
-/// node's first answer, and must see each refusal for its audit log. Only root opens other tunnels.
+/// Whether the caller's connection is a tunnel that ends after one request. The manager reads only
+/// the start of the node's first answer, and must see each refusal for its audit log. Only root
+/// opens other tunnels.
 pub(crate) fn is_for_one_request(caller: &Caller) -> bool {
     caller.purpose.is_some() || matches!(caller.confinement, Some(Confinement::Builds(Some(_))))
 }
@@ -180,7 +184,8 @@ pub(crate) fn require_one_answer(caller: &Caller, headers: &HeaderMap) -> ApiRes
     Ok(())
 }
 
-/// Refuses a request that does not serve the purpose of its tunnel, so that the manager's audit record is true.
+/// Refuses a request that does not serve the purpose of its tunnel, so that the manager's audit
+/// record is true.
 pub(crate) fn require_purpose(
     purpose: Option<Purpose>,
     method: &Method,
@@ -228,8 +233,8 @@ fn confine_to_builds(method: &Method, path: &str) -> ApiResult<()> {
     }
 }
 
-/// Refuses a path that does not lead to the execs or files of the task, or to the streams of a one-off task. Only whole
-/// ids are accepted, so the route finds the container that was checked.
+/// Refuses a path that does not lead to the execs or files of the task, or to the streams of a
+/// one-off task. Only whole ids are accepted, so the route finds the container that was checked.
 async fn confine_to_task(engine: &EngineHandle, task_id: TaskId, path: &str) -> ApiResult<()> {
     let whole = |id: &str| id.parse::<ContainerId>().ok().filter(|parsed| parsed.to_string() == id);
     let container_id = match path.split('/').collect::<Vec<_>>()[..] {
@@ -249,7 +254,8 @@ async fn confine_to_task(engine: &EngineHandle, task_id: TaskId, path: &str) -> 
     require_owner(engine, task_id, container_id).await
 }
 
-/// As [`confine_to_task`], but what belongs to another task does not exist, and neither does an admin's privileged exec.
+/// As [`confine_to_task`], but what belongs to another task does not exist, and neither does an
+/// admin's privileged exec.
 async fn confine_unprivileged(engine: &EngineHandle, task_id: TaskId, path: &str) -> ApiResult<()> {
     let missing = || ApiError::not_found(format!("task {task_id} has no such container or exec"));
     match confine_to_task(engine, task_id, path).await {

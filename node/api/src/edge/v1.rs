@@ -49,7 +49,8 @@ where
     v1_raw(endpoint, needs, typed)
 }
 
-/// A row whose handler reads the request or writes the answer itself, as a stream or an upgrade must.
+/// A row whose handler reads the request or writes the answer itself, as a stream or an upgrade
+/// must.
 pub(crate) fn v1_raw<A: JsonSchema, Q: JsonSchema, B: JsonSchema, T>(
     endpoint: &Endpoint<A, Q, B>,
     needs: Needs,

@@ -1,7 +1,9 @@
-//! Words the refusal of a caller whose role is too low for a route. Nothing here decides whether a request is refused.
+//! Words the refusal of a caller whose role is too low for a route. Nothing here decides whether a
+//! request is refused.
 //!
-//! The route table knows only that a role is lacking in every stack. The way out is more exact: another command, or a
-//! grant for the stack that the request is about. It never tells a hidden object from an unknown one.
+//! The route table knows only that a role is lacking in every stack. The way out is more exact:
+//! another command, or a grant for the stack that the request is about. It never tells a hidden
+//! object from an unknown one.
 
 use crate::asked::Asked;
 use crate::caller::Audience;
@@ -68,7 +70,8 @@ fn other_commands(access: &Access, method: &Method, path: &str) -> Option<String
     (!usable.is_empty()).then(|| usable.join(" or "))
 }
 
-/// The stack that the request names itself, or that of the object which it names, if the caller sees that.
+/// The stack that the request names itself, or that of the object which it names, if the caller
+/// sees that.
 async fn named_stack(api: &Api, head: &mut Parts, asked: Asked) -> Option<String> {
     let segments = RawPathParams::from_request_parts(head, &()).await.ok();
     let name = segments.and_then(|segments| Some(segments.iter().next()?.1.to_owned()));

@@ -1,4 +1,5 @@
-//! The table of `docker top`: the common options and columns of procps' `ps`, applied to a container's processes.
+//! The table of `docker top`: the common options and columns of procps' `ps`, applied to a
+//! container's processes.
 //!
 //! No program is started. An option that is not known here is refused by name.
 

@@ -1,7 +1,8 @@
-//! Following the logs of a service or task: also of the tasks that come later, until there is nothing to come.
+//! Following the logs of a service or task: also of the tasks that come later, until there is
+//! nothing to come.
 //!
-//! Every node that has a task of the service has one open call, which receives new tasks. If the managers are
-//! unavailable, the lines already streaming are not affected.
+//! Every node that has a task of the service has one open call, which receives new tasks. If the
+//! managers are unavailable, the lines already streaming are not affected.
 
 use super::log_lines::{Subject, TaskLine};
 use crate::cluster;
@@ -66,7 +67,8 @@ struct Follower {
     tasks: BTreeMap<TaskId, Followed>,
     /// For each call, the channel that sends it new tasks.
     calls: BTreeMap<NodeId, mpsc::Sender<Vec<TaskId>>>,
-    /// Nodes whose last call broke: that was reported, and is not reported again until a line comes.
+    /// Nodes whose last call broke: that was reported, and is not reported again until a line
+    /// comes.
     broken: BTreeSet<NodeId>,
     reports: SelectAll<BoxStream<'static, (NodeId, Report)>>,
     watch: Option<Watch>,
@@ -253,7 +255,8 @@ impl Follower {
 
     fn open_call(&mut self, node_id: NodeId, task_ids: Vec<TaskId>) {
         let (sender, further) = mpsc::channel(FURTHER_WAITING_MAX);
-        // All of a task that was not heard of yet; the lines that were shown are left out one by one.
+        // All of a task that was not heard of yet; the lines that were shown are left out one by
+        // one.
         let shown = |id: &TaskId| self.tasks.get(id).and_then(|task| task.shown);
         let oldest = task_ids.iter().map(shown).min().flatten();
         let request =

@@ -1,4 +1,5 @@
-//! Which images a caller who is not an admin may build and see. See docs/reference/images-of-stacks.md.
+//! Which images a caller who is not an admin may build and see. See
+//! docs/reference/images-of-stacks.md.
 //!
 //! Builds and images never pass through the leader, so their routes ask here.
 
@@ -41,8 +42,8 @@ pub(super) fn deploys(api: &Api, stack: Option<&str>) -> bool {
     }
 }
 
-/// The stack that a build is for: the one that the caller has `named`, or else that of the image's first name. Only an
-/// admin builds for none, or for one that is locked.
+/// The stack that a build is for: the one that the caller has `named`, or else that of the image's
+/// first name. Only an admin builds for none, or for one that is locked.
 pub(super) async fn build_stack(
     api: &Api,
     named: Option<&str>,
@@ -73,8 +74,8 @@ pub(super) async fn build_stack(
     }
 }
 
-/// Cancels `build` once the caller may no longer build for `stack`. A deployer chooses how long its build takes, and so
-/// when the names move. The watch ends with the build.
+/// Cancels `build` once the caller may no longer build for `stack`. A deployer chooses how long its
+/// build takes, and so when the names move. The watch ends with the build.
 pub(super) fn cancel_if_locked(api: &Api, stack: &str, build: &CancellationToken) {
     // The manager at the other end of a tunnel does the watching.
     if api.caller.is_admin() || tunnel_scope(api).is_some() {
@@ -120,7 +121,8 @@ pub(super) async fn is_allowed(api: &Api, name: &Reference) -> ApiResult<bool> {
     Ok(patterns.iter().any(|pattern| stack_images::matches(pattern, name)))
 }
 
-/// How far the daemon goes to check the caller's credentials for `registry`. A private one must have an allowed image.
+/// How far the daemon goes to check the caller's credentials for `registry`. A private one must
+/// have an allowed image.
 pub(super) async fn login_reach(api: &Api, registry: &str) -> ApiResult<Reach> {
     let is_in_registry = |pattern: &String| {
         let example = Reference::parse_name(&pattern.replace('*', "x"));
@@ -151,8 +153,8 @@ pub(super) async fn find(api: &Api, name: &str) -> ApiResult<Image> {
     found.ok().filter(is_visible).ok_or_else(missing)
 }
 
-/// The key of a build's session. A confined caller has keys of its own, so it reaches the files and the secrets of nobody
-/// else.
+/// The key of a build's session. A confined caller has keys of its own, so it reaches the files and
+/// the secrets of nobody else.
 pub(super) fn session_key(api: &Api, id: &str) -> String {
     if id.is_empty() || !is_confined(api) {
         return id.to_owned();

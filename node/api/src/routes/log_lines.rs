@@ -40,7 +40,8 @@ pub(super) struct LineFormat {
     pub(super) tty: bool,
     pub(super) timestamps: bool,
     pub(super) details: bool,
-    /// Whether the details include the line's own attributes. The log option `env` copies variables there.
+    /// Whether the details include the line's own attributes. The log option `env` copies variables
+    /// there.
     pub(super) own_attributes: bool,
 }
 

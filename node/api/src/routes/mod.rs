@@ -12,7 +12,8 @@ use crate::edge::table::Route;
 use crate::edge::v1::v1;
 use shoal_wire::v1::cluster::OPENAPI;
 
-/// The route table: every route with its permission. docs/reference/permissions.md is generated from it.
+/// The route table: every route with its permission. docs/reference/permissions.md is generated
+/// from it.
 pub(crate) fn table() -> Vec<Route> {
     let document = v1(&OPENAPI, Read.logged_in(), |_, _| async { Ok(openapi::document(&table())) });
     docker::routes().into_iter().chain(v1::routes()).chain([document]).collect()
@@ -32,7 +33,8 @@ mod tests {
     }
 
     /// `SHOAL_UPDATE_GOLDEN=1` writes both files anew.
-    /// The second type of a name gets a number, and which one is second changes with the order of the routes.
+    /// The second type of a name gets a number, and which one is second changes with the order of
+    /// the routes.
     #[test]
     fn no_two_schemas_share_a_name() {
         let document = serde_json::to_value(openapi::document(&table())).unwrap();

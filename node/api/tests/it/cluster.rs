@@ -1,5 +1,5 @@
-//! A stand-in for the managers: it keeps services and nodes in memory and checks versions as they do. The managers can't
-//! be here themselves: nothing below the daemon sees them.
+//! A stand-in for the managers: it keeps services and nodes in memory and checks versions as they
+//! do. The managers can't be here themselves: nothing below the daemon sees them.
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;

@@ -113,7 +113,8 @@ async fn what_goes_in_comes_out() {
         let script = format!("printf 'in and out' | {client} run --rm -i busybox cat");
         let piped = server.docker_shell(&script).await;
         assert_eq!(piped, "in and out");
-        // A reader that pauses gets everything, be it more than all buffers hold, or left by a container that is gone.
+        // A reader that pauses gets everything, be it more than all buffers hold, or left by a
+        // container that is gone.
         for size in ["8000000", "300000"] {
             let script = format!(
                 "{client} run --rm busybox busybox head -c {size} /dev/zero | (sleep 3; wc -c)"

@@ -125,7 +125,8 @@ async fn a_running_container_is_observed() {
         probes.any(|probe| probe["Output"] == "Health check exceeded timeout (300ms): slow\n")
     })
     .await;
-    // The terminal has its size from the start. The client has not asked for raw output, so it gets frames.
+    // The terminal has its size from the start. The client has not asked for raw output, so it gets
+    // frames.
     let exec = json!({"Cmd": ["stty", "size"], "Tty": true, "AttachStdout": true});
     let id = send(&server, "POST /containers/box/exec", exec).await["Id"].take();
     let start = format!("POST /exec/{}/start", id.as_str().unwrap());

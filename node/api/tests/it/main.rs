@@ -1,5 +1,6 @@
-//! The API over a real socket: real clients, a real engine, and a cluster that stands in for the managers. Needs root;
-//! the binary of these tests is its own shim, so the harness is our own: a shim is single-threaded from its start.
+//! The API over a real socket: real clients, a real engine, and a cluster that stands in for the
+//! managers. Needs root; the binary of these tests is its own shim, so the harness is our own: a
+//! shim is single-threaded from its start.
 
 #![expect(
     clippy::unwrap_used,

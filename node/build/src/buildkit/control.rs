@@ -20,11 +20,12 @@ use shoal_model::spec::Platform;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// The BuildKit release whose protocol is implemented here. Clients check it before they use newer options.
+/// The BuildKit release whose protocol is implemented here. Clients check it before they use newer
+/// options.
 const BUILDKIT_VERSION: &str = "v0.32.2";
 
-/// Answers a call of `moby.buildkit.v1.Control`. `DiskUsage` and `Prune` are the API's, which shares them with
-/// `POST /build/prune`.
+/// Answers a call of `moby.buildkit.v1.Control`. `DiskUsage` and `Prune` are the API's, which
+/// shares them with `POST /build/prune`.
 pub fn answer<'a>(
     service: &'a Service,
     method: &'a str,

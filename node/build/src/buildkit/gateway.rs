@@ -1,4 +1,5 @@
-//! The service `LLBBridge`. buildx opens a job with `Control.Solve`, builds here, and returns the result to that job.
+//! The service `LLBBridge`. buildx opens a job with `Control.Solve`, builds here, and returns the
+//! result to that job.
 
 use super::frontend::{self, Inputs};
 use super::job::{Attributes, Job, Solved};

@@ -1,4 +1,5 @@
-//! The few LLB definitions that buildx sends: a result of ours, a repository, a download, or a folder of a repository.
+//! The few LLB definitions that buildx sends: a result of ours, a repository, a download, or a
+//! folder of a repository.
 
 use shoal_buildkit::grpc::{Result, Status};
 use shoal_buildkit::proto::pb::{self, Op, SourceOp, file_action, op};
@@ -23,7 +24,8 @@ pub(crate) enum Definition {
 impl Definition {
     /// Reads a definition. Its last operation only points at the real one.
     pub(crate) fn parse(definition: pb::Definition) -> Result<Self> {
-        // Operations are decoded one at a time, so that the bound on the fields of a message also bounds memory here.
+        // Operations are decoded one at a time, so that the bound on the fields of a message also
+        // bounds memory here.
         let mut operations =
             definition.def.into_iter().map(|bytes| decode::<Op>(bytes.into()).map(|it| it.op));
         operations.next_back();

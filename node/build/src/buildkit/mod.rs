@@ -1,5 +1,6 @@
-//! The BuildKit API of the builder: the gRPC services that buildx calls, and the session in which a client serves its
-//! files, secrets and agents. Every build is a Dockerfile for our own builder; LLB is never executed.
+//! The BuildKit API of the builder: the gRPC services that buildx calls, and the session in which a
+//! client serves its files, secrets and agents. Every build is a Dockerfile for our own builder;
+//! LLB is never executed.
 
 pub mod control;
 pub mod export;

@@ -19,7 +19,8 @@ use shoal_model::error::chain;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most output shown per step, as in BuildKit. A failed command's error still has the end of its output.
+/// The most output shown per step, as in BuildKit. A failed command's error still has the end of
+/// its output.
 const OUTPUT_BYTES_MAX: usize = 2 << 20;
 /// A Dockerfile goes with an error in a header.
 const SOURCE_BYTES_MAX: usize = 64 << 10;
@@ -131,7 +132,8 @@ pub struct Display {
     job: Arc<Job>,
     file_name: String,
     text: String,
-    /// By step: the line, and the start of the name. Instructions that only change settings are not shown.
+    /// By step: the line, and the start of the name. Instructions that only change settings are not
+    /// shown.
     labels: BTreeMap<usize, (usize, String)>,
     open: BTreeMap<usize, Vertex>,
     /// The platform's name with a separating space, or nothing if the build has only one platform.
@@ -182,7 +184,8 @@ impl Display {
                 vertex.warn(&text);
                 vertex.finish(None);
             }
-            // This includes unused build arguments: BuildKit is silent about them, and its clients pass some of their own.
+            // This includes unused build arguments: BuildKit is silent about them, and its clients
+            // pass some of their own.
             _ => {}
         }
     }

@@ -124,7 +124,8 @@ impl Client for Session {
     }
 
     fn directory(&self, name: &str, paths: &[String], excluded: &[String]) -> Archive {
-        // Docker 20.10 would drop all patterns if they were percent-encoded. Every client takes them as they are.
+        // Docker 20.10 would drop all patterns if they were percent-encoded. Every client takes
+        // them as they are.
         let mut headers = vec![("dir-name", name.to_owned())];
         headers.extend(paths.iter().map(|path| ("followpaths", path.clone())));
         headers.extend(excluded.iter().map(|pattern| ("exclude-patterns", pattern.clone())));

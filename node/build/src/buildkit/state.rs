@@ -64,8 +64,8 @@ impl Service {
             let mut bytes = 0;
             for (place, old) in finished.iter().enumerate() {
                 bytes += old.bytes();
-                // The build that has just finished is always kept, because its client may not have asked for its progress
-                // yet.
+                // The build that has just finished is always kept, because its client may not have
+                // asked for its progress yet.
                 if (place >= HISTORY_BUILDS_MAX || bytes > HISTORY_BYTES_MAX) && old.id != job.id {
                     jobs.remove(&old.id);
                 }

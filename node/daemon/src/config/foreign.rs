@@ -1,7 +1,8 @@
 //! Docker's settings for parts that Shoal does not have.
 //!
-//! One is refused if going without it would take away a protection or change what runs. One that changes where data or
-//! processes end up, or how much disk is used, causes a warning. The others are logged.
+//! One is refused if going without it would take away a protection or change what runs. One that
+//! changes where data or processes end up, or how much disk is used, causes a warning. The others
+//! are logged.
 
 use super::setting::{Setting, many, map, one, switch};
 

@@ -163,7 +163,8 @@ impl Config {
         Ok(())
     }
 
-    /// The given values that are accepted, although the daemon behaves differently from what they ask for.
+    /// The given values that are accepted, although the daemon behaves differently from what they
+    /// ask for.
     fn not_honoured(&self) -> impl Iterator<Item = (&'static Setting, &str)> {
         settings().flat_map(|setting| {
             let values = self.given.get(setting.key).into_iter().flatten().map(String::as_str);
@@ -172,7 +173,8 @@ impl Config {
         })
     }
 
-    /// Logs the settings that are not honoured or make no difference here, and those that override the environment.
+    /// Logs the settings that are not honoured or make no difference here, and those that override
+    /// the environment.
     pub(crate) fn report(&self) {
         for (Setting { key, help, .. }, value) in self.not_honoured() {
             tracing::warn!(setting = *key, value, reason = *help, "a setting is not honoured");

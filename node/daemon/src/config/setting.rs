@@ -1,4 +1,5 @@
-//! One row of the table of settings. Flags and the file give it the same thing: values as they are typed after a flag.
+//! One row of the table of settings. Flags and the file give it the same thing: values as they are
+//! typed after a flag.
 
 use crate::options::DaemonOptions;
 use serde_json::Value;
@@ -41,9 +42,11 @@ pub(super) enum Effect {
     Apply(Apply),
     /// The setting makes no difference to this daemon, and is only logged.
     None,
-    /// The daemon runs safely without the setting, but not as the user expects. Any value but these causes a warning.
+    /// The daemon runs safely without the setting, but not as the user expects. Any value but these
+    /// causes a warning.
     Warn(&'static [&'static str]),
-    /// The setting matters, but can't be honoured. Only these values, which ask for what happens anyway, are accepted.
+    /// The setting matters, but can't be honoured. Only these values, which ask for what happens
+    /// anyway, are accepted.
     Refuse(&'static [&'static str]),
 }
 

@@ -37,8 +37,8 @@ pub(crate) enum AddressError {
     Interfaces(#[source] nix::errno::Errno),
 }
 
-/// Listen and advertise addresses: the request's, else the daemon's, else that of a route, else the only one.
-/// `managers` are the addresses that the node joins through.
+/// Listen and advertise addresses: the request's, else the daemon's, else that of a route, else the
+/// only one. `managers` are the addresses that the node joins through.
 pub(super) fn choose(
     options: &NodeOptions,
     listen: &str,
@@ -62,8 +62,8 @@ pub(super) fn choose(
     {
         return Err(AddressError::LinkLocal { ip });
     }
-    // Docker's client sends 0.0.0.0 to mean any address. A cluster on IPv4 still opens no port on IPv6, where its
-    // user may have no firewall.
+    // Docker's client sends 0.0.0.0 to mean any address. A cluster on IPv4 still opens no port on
+    // IPv6, where its user may have no firewall.
     if listen.ip().is_unspecified() && (advertise.is_ipv6() || are_ipv6(managers)) {
         listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
     }
@@ -95,7 +95,8 @@ fn literal(text: &str, default_port: u16) -> Option<SocketAddr> {
     Some(address)
 }
 
-/// `IP[:PORT]` or `INTERFACE[:PORT]`. An interface stands for its IPv4 address, or for an IPv6 address if it has none.
+/// `IP[:PORT]` or `INTERFACE[:PORT]`. An interface stands for its IPv4 address, or for an IPv6
+/// address if it has none.
 pub(crate) fn parse(text: &str, default_port: u16) -> Result<SocketAddr, AddressError> {
     if let Some(address) = literal(text, default_port) {
         return Ok(address);
@@ -115,7 +116,8 @@ pub(crate) fn parse(text: &str, default_port: u16) -> Result<SocketAddr, Address
     }
 }
 
-/// Whether an IPv6 address has no network around it, as a floating one has not. The kernel lists the newest address first.
+/// Whether an IPv6 address has no network around it, as a floating one has not. The kernel lists
+/// the newest address first.
 fn is_single(interface: &InterfaceAddress) -> bool {
     let mask = interface.netmask.as_ref().and_then(|mask| mask.as_sockaddr_in6());
     mask.is_some_and(|mask| mask.ip().to_bits() == u128::MAX)
@@ -145,7 +147,8 @@ pub(crate) async fn look_up(
     Ok(found.collect())
 }
 
-/// The address of this machine on its route to managers that have only IPv6, or else on a default route.
+/// The address of this machine on its route to managers that have only IPv6, or else on a default
+/// route.
 fn routed_address(managers: &[SocketAddr]) -> Option<IpAddr> {
     let anywhere: [IpAddr; 2] =
         [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
@@ -166,8 +169,8 @@ fn source_towards(peer: SocketAddr) -> Option<IpAddr> {
     is_usable.then_some(ip)
 }
 
-/// The machine's one IPv4 address, or else its one IPv6 address. Those of bridges count only if there is no other: they
-/// mostly serve containers.
+/// The machine's one IPv4 address, or else its one IPv6 address. Those of bridges count only if
+/// there is no other: they mostly serve containers.
 fn only_address() -> Result<IpAddr, AddressError> {
     let interfaces = nix::ifaddrs::getifaddrs().map_err(AddressError::Interfaces)?;
     let found = interfaces.filter_map(|interface| {

@@ -39,8 +39,8 @@ pub(super) async fn follow(node: &Context, manager: Option<&ManagerHandle>) {
     }
 }
 
-/// Seals the keys with the unlock key that a majority confirms. A store that replays its log also passes through old
-/// unlock keys, which the operator has thrown away.
+/// Seals the keys with the unlock key that a majority confirms. A store that replays its log also
+/// passes through old unlock keys, which the operator has thrown away.
 pub(super) async fn settle(node: &Context, manager: &ManagerHandle) -> Result<(), RpcError> {
     let _turn = node.seal_turn.lock().await;
     let cluster = manager.confirmed_cluster().await?;

@@ -83,7 +83,8 @@ pub(super) async fn keep_renewed(node: Arc<Context>, member: Arc<Member>, handle
     renewal::run(context, |old| renew(&node, &member, old)).await;
 }
 
-/// A node with an expired certificate is readmitted by its key. If no manager answers, a manager issues its own.
+/// A node with an expired certificate is readmitted by its key. If no manager answers, a manager
+/// issues its own.
 async fn renew(node: &Context, member: &Member, old: Identity) -> Result<Identity, RenewError> {
     let calls = member.ports.calls();
     let expired = old.is_expired(node.machine.wall_clock().now());
@@ -97,7 +98,8 @@ async fn renew(node: &Context, member: &Member, old: Identity) -> Result<Identit
         };
         match asked {
             Ok(new) => {
-                // A rotation goes on once the node reports its roots, so they must survive a restart.
+                // A rotation goes on once the node reports its roots, so they must survive a
+                // restart.
                 if new.trust() != old.trust() {
                     node.files.identity.store(&new)?;
                 }

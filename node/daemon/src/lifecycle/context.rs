@@ -12,9 +12,11 @@ pub(super) struct Context {
     pub(super) machine: Arc<dyn Machine>,
     pub(super) files: NodeFiles,
     pub(super) state: SharedState,
-    /// Held from asking for the unlock key until it is used, so that an older answer never follows a newer one.
+    /// Held from asking for the unlock key until it is used, so that an older answer never follows
+    /// a newer one.
     pub(super) seal_turn: Mutex<()>,
-    /// Held by any task that may start or stop the manager of an active node: usually the role loop.
+    /// Held by any task that may start or stop the manager of an active node: usually the role
+    /// loop.
     pub(super) role_turn: Mutex<()>,
     /// Asks the role loop to release `role_turn`.
     pub(super) role_turn_wanted: Notify,

@@ -7,8 +7,8 @@ use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
 use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream};
 use tokio::runtime::Handle;
 
-/// Serves the control port. Only Raft's own messages are worked on where they arrive, on the real-time thread;
-/// everything else moves to the ordinary runtime.
+/// Serves the control port. Only Raft's own messages are worked on where they arrive, on the
+/// real-time thread; everything else moves to the ordinary runtime.
 pub(super) struct ControlHandler {
     pub(super) state: SharedState,
     pub(super) ordinary: Handle,
@@ -18,7 +18,8 @@ pub(super) struct ControlHandler {
 impl RpcHandler for ControlHandler {
     async fn handle(&self, peer: Peer, method: Method, stream: RpcStream) {
         let Some(manager) = self.state.manager() else {
-            // Raft's replies have no place for this error, and the leader would report them as damaged.
+            // Raft's replies have no place for this error, and the leader would report them as
+            // damaged.
             if method == Method::RaftAppend {
                 return;
             }

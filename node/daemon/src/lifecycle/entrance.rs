@@ -1,4 +1,5 @@
-//! An ingress node whose proxy is about to stop has its visitors sent elsewhere first. The leader says when that is done.
+//! An ingress node whose proxy is about to stop has its visitors sent elsewhere first. The leader
+//! says when that is done.
 
 use super::state::Member;
 use shoal_model::control::request::LeaveForShutdown;
@@ -15,7 +16,8 @@ const POLL_PERIOD: Duration = Duration::from_millis(250);
 const CALL_DEADLINE: Duration = Duration::from_secs(2);
 /// Without a leader no visitor is moved. This is enough for an election.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// systemd ends a shutdown by force after half an hour, and the containers need their share of that.
+/// systemd ends a shutdown by force after half an hour, and the containers need their share of
+/// that.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Returns when the proxy may stop, or when no leader answers.

@@ -64,7 +64,8 @@ impl LifecycleError {
         }
     }
 
-    /// Whether the error may go away by itself, as when an address is not up yet, or a disk is full.
+    /// Whether the error may go away by itself, as when an address is not up yet, or a disk is
+    /// full.
     pub(super) fn may_pass(&self) -> bool {
         !matches!(self, Self::Files(FilesError::Damaged { .. } | FilesError::Unusable { .. }))
     }

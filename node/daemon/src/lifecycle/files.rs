@@ -1,8 +1,9 @@
 //! A membership's files, and the order that makes a crash safe.
 //!
-//! The record (`node.json`) commits a membership. The certificate is written before the record and the Raft log, and is
-//! removed after them. A certificate without a record therefore marks leftovers, which the next start discards, unless
-//! other files show that the record was lost. A record without a certificate is always a loss.
+//! The record (`node.json`) commits a membership. The certificate is written before the record and
+//! the Raft log, and is removed after them. A certificate without a record therefore marks
+//! leftovers, which the next start discards, unless other files show that the record was lost. A
+//! record without a certificate is always a loss.
 
 use super::error::LifecycleError;
 use super::keys::Keys;
@@ -50,7 +51,8 @@ impl NodeFiles {
         !matches!(NodeRecord::load(&self.root), Ok(None)) || self.agent_folder().exists()
     }
 
-    /// The key for the manager's start. While there is a log, a lost key is damage, and is not replaced.
+    /// The key for the manager's start. While there is a log, a lost key is damage, and is not
+    /// replaced.
     pub(super) fn raft_key(&self) -> Result<RaftKey, KeyError> {
         if has_member(&*self.raft_disk, &self.raft_folder()) {
             self.keys.raft()
@@ -64,7 +66,8 @@ impl NodeFiles {
         forget(&*self.raft_disk, &self.raft_folder())
     }
 
-    /// Cleans up after a failed `init` or `join`. An attempt that stored no certificate has written only the key.
+    /// Cleans up after a failed `init` or `join`. An attempt that stored no certificate has written
+    /// only the key.
     pub(super) fn undo(&self) -> Result<(), LifecycleError> {
         if matches!(self.identity.load(), Ok(None)) { Ok(()) } else { self.discard() }
     }

@@ -1,4 +1,5 @@
-//! Runs the transitions one at a time. Only the daemon's shutdown interrupts one, which is as safe as a crash.
+//! Runs the transitions one at a time. Only the daemon's shutdown interrupts one, which is as safe
+//! as a crash.
 
 use super::context::Context;
 use super::error::LifecycleError;
@@ -24,7 +25,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Wait before a node that could not return to its cluster tries it again; it doubles with each failure.
+/// Wait before a node that could not return to its cluster tries it again; it doubles with each
+/// failure.
 const RETURN_RETRY_MIN: Duration = Duration::from_secs(1);
 /// The longest wait between two attempts to return to the cluster.
 const RETURN_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -76,7 +78,8 @@ impl Lifecycle {
         }
     }
 
-    /// Returns to the cluster that the node was in, if any. Retries as long as the failure may pass by itself.
+    /// Returns to the cluster that the node was in, if any. Retries as long as the failure may pass
+    /// by itself.
     pub fn resume(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {
@@ -95,7 +98,8 @@ impl Lifecycle {
         })
     }
 
-    /// Waits for the first attempt of [`Self::resume`], for a bounded time after the daemon's start.
+    /// Waits for the first attempt of [`Self::resume`], for a bounded time after the daemon's
+    /// start.
     pub(crate) async fn resumed(&self) {
         let deadline = self.opened_at + RETURN_WAIT_MAX;
         tokio::time::timeout_at(deadline, self.tried.cancelled()).await.unwrap_or_default();
@@ -147,7 +151,8 @@ impl Lifecycle {
         recovery::preview(&self.node).await
     }
 
-    /// Makes an encrypted backup of this manager's state. Without a quorum the state may be old, so `force` is needed.
+    /// Makes an encrypted backup of this manager's state. Without a quorum the state may be old, so
+    /// `force` is needed.
     pub(crate) async fn backup(&self, key: UnlockKey, force: bool) -> Result<Vec<u8>, RpcError> {
         let (manager, _) = self.state().require_manager()?;
         if !force && let Err(err) = manager.confirmed_cluster().await {
@@ -187,7 +192,8 @@ impl Lifecycle {
         }
     }
 
-    /// Announces a restart and stops the node. Its containers and its membership stay. Later requests are refused.
+    /// Announces a restart and stops the node. Its containers and its membership stay. Later
+    /// requests are refused.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.interrupt();
@@ -197,8 +203,8 @@ impl Lifecycle {
         })
     }
 
-    /// Stops the node together with its containers, which `stop` ends. The managers learn which tasks have stopped, and
-    /// replace them at once. The membership stays.
+    /// Stops the node together with its containers, which `stop` ends. The managers learn which
+    /// tasks have stopped, and replace them at once. The membership stays.
     pub(crate) async fn shutdown_with_containers(&self, stop: BoxFuture<'_, ()>) {
         self.interrupt();
         let _turn = self.turn.lock().await;
@@ -209,8 +215,9 @@ impl Lifecycle {
         member::stop(&self.node).await;
     }
 
-    /// Stops the node because its machine shuts down. `stop` ends the containers, once no other node sends them new
-    /// connections. Managers that don't answer cost five seconds at most. The membership and the availability stay.
+    /// Stops the node because its machine shuts down. `stop` ends the containers, once no other
+    /// node sends them new connections. Managers that don't answer cost five seconds at most. The
+    /// membership and the availability stay.
     pub(crate) async fn shutdown_with_machine(&self, stop: BoxFuture<'_, ()>) {
         self.interrupt();
         let _turn = self.turn.lock().await;
@@ -246,8 +253,8 @@ impl Lifecycle {
         self.node.state.get()
     }
 
-    /// Runs a transition in its own task, so that it finishes even if the API drops the request when its client hangs
-    /// up.
+    /// Runs a transition in its own task, so that it finishes even if the API drops the request
+    /// when its client hangs up.
     fn run<T: Send + 'static>(
         &self,
         transition: BoxFuture<'static, Result<T, RpcError>>,

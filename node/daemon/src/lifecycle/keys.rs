@@ -1,7 +1,9 @@
-//! The node's key and Raft's key on disk: each in its own file, or both sealed in `certs/keys.sealed`.
+//! The node's key and Raft's key on disk: each in its own file, or both sealed in
+//! `certs/keys.sealed`.
 //!
-//! `node.key` decides. While it exists, both keys are in the clear. It is removed only after the sealed file is durable,
-//! and comes back only after `raft.key` has. A crash at any point therefore leaves one complete copy.
+//! `node.key` decides. While it exists, both keys are in the clear. It is removed only after the
+//! sealed file is durable, and comes back only after `raft.key` has. A crash at any point therefore
+//! leaves one complete copy.
 
 use parking_lot::{Mutex, MutexGuard};
 use shoal_atomic_file::{Durability, state};
@@ -44,7 +46,8 @@ pub(super) struct Keys {
 struct Held {
     /// Raft's key, while its file may be missing.
     raft: Option<RaftKey>,
-    /// The last change that was completed. `None` at the start and after a failure, when files may be left over.
+    /// The last change that was completed. `None` at the start and after a failure, when files may
+    /// be left over.
     settled: Option<Protection>,
 }
 
@@ -126,7 +129,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Writes only the node's key in the clear. Raft's key could decrypt deleted blocks and older copies of the log.
+    /// Writes only the node's key in the clear. Raft's key could decrypt deleted blocks and older
+    /// copies of the log.
     pub(super) fn unseal_without_raft(&self) -> Result<(), SealError> {
         self.held().raft = None;
         self.seal_with(None)
@@ -144,7 +148,8 @@ impl Keys {
         self.identity.hold_key(node)?;
         let disk = &self.raft_disk;
         let path = self.raft_path();
-        // If `node.key` came back after a power cut and `raft.key` did not, the log would seem to have no key.
+        // If `node.key` came back after a power cut and `raft.key` did not, the log would seem to
+        // have no key.
         disk.sync_dir(&self.folder).map_err(failed("sync", &self.folder))?;
         match disk.remove(&path).and_then(|()| disk.sync_dir(&self.folder)) {
             Err(err) if err.kind() != io::ErrorKind::NotFound => Err(failed("remove", &path)(err)),

@@ -1,4 +1,5 @@
-//! A node leaves its cluster for good. Its tasks stop before its membership ends, so that no slot runs twice.
+//! A node leaves its cluster for good. Its tasks stop before its membership ends, so that no slot
+//! runs twice.
 
 use super::context::Context;
 use super::entrance;
@@ -17,8 +18,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for a demotion that is under way.
 const DEMOTION_MAX: Duration = Duration::from_secs(20);
 
-/// Whether this node is a manager. `node demote` answers before the node has a worker's certificate, so a demotion
-/// that is under way is awaited.
+/// Whether this node is a manager. `node demote` answers before the node has a worker's
+/// certificate, so a demotion that is under way is awaited.
 pub(super) async fn stays_manager(node: &Context, member: &Member) -> bool {
     let stored = node
         .state
@@ -34,8 +35,8 @@ pub(super) async fn stays_manager(node: &Context, member: &Member) -> bool {
     is_manager()
 }
 
-/// Has the managers move the node's tasks away, and notifies them when none runs here any more. If the managers can't
-/// be reached, they find out later when the node stays silent.
+/// Has the managers move the node's tasks away, and notifies them when none runs here any more. If
+/// the managers can't be reached, they find out later when the node stays silent.
 pub(super) async fn empty(node: &Context, member: &Member) {
     let drains = ask(member, LeaveRequest::Drain).await;
     if drains {

@@ -73,7 +73,8 @@ pub(super) async fn start(
     description.bulk_addr = Some(record.bulk_addr(bulk_port));
     let managers = node.state.known_managers();
     let mesh_port = record.data_path_port.unwrap_or(DEFAULT_DATA_PATH_PORT);
-    // Other nodes probably use the default control and bulk ports, whichever ports this one has bound.
+    // Other nodes probably use the default control and bulk ports, whichever ports this one has
+    // bound.
     let usual = node.options.listen.port();
     let guarded = [record.listen.port(), usual, usual.saturating_add(1)];
     let place = MeshPlace {
@@ -233,8 +234,8 @@ pub(super) async fn stop(node: &Context) {
     };
     // The role loop has ended, so the role no longer changes.
     if let Some(manager) = node.state.manager() {
-        // A leader must still hear from its successor. Otherwise it waits for a timeout, while its tasks' lease runs
-        // out.
+        // A leader must still hear from its successor. Otherwise it waits for a timeout, while its
+        // tasks' lease runs out.
         node.state.set(State::Starting(ports.clone(), Role::Manager(manager.clone())));
         manager.shutdown().await;
     }

@@ -1,7 +1,7 @@
 //! The node's place in a cluster. Start reading at `state`, then `transitions`.
 //!
-//! Sockets, containers, clocks and random numbers come from a [`crate::Machine`], so the simulation runs this code
-//! unchanged.
+//! Sockets, containers, clocks and random numbers come from a [`crate::Machine`], so the simulation
+//! runs this code unchanged.
 
 mod address;
 mod autolock;

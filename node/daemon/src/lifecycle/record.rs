@@ -1,4 +1,5 @@
-//! The membership data that the daemon stores besides its certificate: addresses, and managers to try first.
+//! The membership data that the daemon stores besides its certificate: addresses, and managers to
+//! try first.
 
 use serde::{Deserialize, Serialize};
 use shoal_agent::FileDisk;
@@ -47,7 +48,8 @@ pub(crate) struct NodeRecord {
     /// The cluster's port for WireGuard, if it has chosen one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_path_port: Option<u16>,
-    /// The address at which other nodes reach this node's WireGuard, if it is not the advertised one.
+    /// The address at which other nodes reach this node's WireGuard, if it is not the advertised
+    /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_path_addr: Option<IpAddr>,
 }
@@ -70,7 +72,8 @@ impl NodeRecord {
         }
     }
 
-    /// The bulk port's public address. If it is the port after the control port, the same is assumed behind a NAT.
+    /// The bulk port's public address. If it is the port after the control port, the same is
+    /// assumed behind a NAT.
     pub(crate) fn bulk_addr(&self, bound: Option<u16>) -> SocketAddr {
         let own = bound.filter(|port| *port != self.listen.port().saturating_add(1));
         SocketAddr::new(self.advertise.ip(), own.unwrap_or(self.advertise.port().saturating_add(1)))
@@ -103,8 +106,8 @@ impl NodeRecord {
         Ok(Some(record))
     }
 
-    /// Whether a missing record should be there. The agent's record and the spare are both written after it and removed
-    /// before it. 0.1.0 leaves the spare behind, but not the certificate.
+    /// Whether a missing record should be there. The agent's record and the spare are both written
+    /// after it and removed before it. 0.1.0 leaves the spare behind, but not the certificate.
     fn was_lost(data_root: &Path) -> bool {
         let has_spare = state::spare_path(&Self::path(data_root)).exists();
         FileDisk::new(&agent_folder(data_root)).exists()

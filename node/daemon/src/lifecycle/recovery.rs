@@ -1,4 +1,5 @@
-//! Makes a member the only manager of its cluster: from its own log, or from a backup. Its agent and its tasks go on.
+//! Makes a member the only manager of its cluster: from its own log, or from a backup. Its agent
+//! and its tasks go on.
 
 use super::address;
 use super::context::Context;
@@ -38,7 +39,8 @@ pub(super) async fn preview(node: &Context) -> Result<StateSummary, RpcError> {
     Ok(summary(node, &state))
 }
 
-/// Restores a backup on a manager whose log is lost. It remains the same node, so it keeps its volumes.
+/// Restores a backup on a manager whose log is lost. It remains the same node, so it keeps its
+/// volumes.
 pub(super) async fn restore_in_place(
     node: &Context,
     state: shoal_store::State,
@@ -77,10 +79,12 @@ pub(super) async fn restore_in_place(
     Ok(take_over(node, &member, state).await?)
 }
 
-/// Returns this node's manager, unless the others could continue without it, which would result in two clusters.
+/// Returns this node's manager, unless the others could continue without it, which would result in
+/// two clusters.
 async fn survivor(node: &Context) -> Result<ManagerHandle, RpcError> {
     let (manager, node_id) = node.state.get().require_manager()?;
-    // A manager that has stopped can't ask the others, but its node may have a session with their leader.
+    // A manager that has stopped can't ask the others, but its node may have a session with their
+    // leader.
     let has_stopped =
         matches!(*manager.consensus().leadership().borrow(), Leadership::Stopped { .. });
     let is_led = has_session(&*node.state.get().require_member()?);

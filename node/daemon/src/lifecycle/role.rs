@@ -1,4 +1,5 @@
-//! Starts and stops the manager according to the role in the certificate, and gets it a new log if its own is damaged.
+//! Starts and stops the manager according to the role in the certificate, and gets it a new log if
+//! its own is damaged.
 
 use super::autolock;
 use super::context::Context;
@@ -38,8 +39,9 @@ pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) 
         match role {
             NodeRole::Manager if node.state.manager().is_some() => {}
             NodeRole::Manager => promote(&node, &member).await,
-            // This also runs without a manager. A node that was demoted while its daemon was down, or whose log is
-            // damaged, must not resume its old Raft membership when it is promoted again.
+            // This also runs without a manager. A node that was demoted while its daemon was down,
+            // or whose log is damaged, must not resume its old Raft membership when it is promoted
+            // again.
             NodeRole::Worker => {
                 if demote(&node).await
                     && let Err(err) = node.files.keys.unseal_without_raft()
@@ -197,8 +199,8 @@ async fn stopped_for_restart(manager: Option<&ManagerHandle>) -> (Restart, Strin
     }
 }
 
-/// Ends when the managers report that this one's place in Raft is not the one it runs with. Meanwhile it keeps the
-/// manager told of the node's list of managers.
+/// Ends when the managers report that this one's place in Raft is not the one it runs with.
+/// Meanwhile it keeps the manager told of the node's list of managers.
 async fn has_another_place(manager: Option<&ManagerHandle>, member: &Member) {
     let Some(manager) = manager else {
         return std::future::pending().await;
@@ -215,8 +217,8 @@ async fn has_another_place(manager: Option<&ManagerHandle>, member: &Member) {
             changed.await;
         }
     };
-    // A node can be demoted and promoted before it hears of either. Its certificate then stays the same, and only the
-    // list shows that it has lost a place which was confirmed earlier.
+    // A node can be demoted and promoted before it hears of either. Its certificate then stays the
+    // same, and only the list shows that it has lost a place which was confirmed earlier.
     let ask = async {
         loop {
             tokio::select! {

@@ -1,4 +1,5 @@
-//! The node's state. Readers see one consistent value and never wait: Raft's real-time thread is one of them.
+//! The node's state. Readers see one consistent value and never wait: Raft's real-time thread is
+//! one of them.
 //!
 //! ```text
 //! Alone ──init, join──► Pending ──► Starting ──► Active ──leave──► Pending ──► Alone
@@ -38,8 +39,8 @@ pub(crate) enum State {
     Alone,
     /// The node is about to start or is stopping, and serves nothing.
     Pending,
-    /// The ports are open. The manager serves Raft as soon as it runs, without waiting for overlay and agent.
-    /// A stopping manager passes through this state again.
+    /// The ports are open. The manager serves Raft as soon as it runs, without waiting for overlay
+    /// and agent. A stopping manager passes through this state again.
     Starting(Arc<dyn Ports>, Role),
     Active(Arc<Member>, Role),
     /// The node has a membership on disk, but can't resume it. The text is the reason.
@@ -182,7 +183,8 @@ impl SharedState {
         Box::pin(async move { drop(states.changed().await) })
     }
 
-    /// Ends once the node's state, its manager's view of rights, or its list of managers has changed after this call.
+    /// Ends once the node's state, its manager's view of rights, or its list of managers has
+    /// changed after this call.
     pub(super) fn rights_changed(&self, held: Access) -> BoxFuture<'static, ()> {
         let own = self.changed();
         let of_manager = self.manager().map(|manager| manager.rights_changed(held));

@@ -121,7 +121,8 @@ async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, L
     let ports = member::open_ports(node, listen, &key, Some(identity.clone()))?;
     node.files.identity.store(&identity)?;
     role::start_manager(node, &*ports, node_id, advertise, Start::Found(founding.first)).await?;
-    // The record is saved after the cluster's first Raft entries, and before any write that a user can make.
+    // The record is saved after the cluster's first Raft entries, and before any write that a user
+    // can make.
     let mut record = NodeRecord::new(listen, advertise, founding.certificate.managers);
     record.data_path_port = founding.certificate.data_path_port;
     record.data_path_addr = data_path_addr;
@@ -153,7 +154,8 @@ pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<()
     Ok(joined?)
 }
 
-/// Tells a member that has lost all managers it knows where the current ones are. It keeps its id and its tasks.
+/// Tells a member that has lost all managers it knows where the current ones are. It keeps its id
+/// and its tasks.
 async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcError> {
     let is_searching = *member.agent.session_state().borrow() == SessionState::Searching;
     let own = member.ports.identity().current().filter(|_| is_searching);
@@ -189,7 +191,8 @@ async fn managers_at(
         Ok((_, response)) => return Ok(response.managers),
         Err(err) => err,
     };
-    // A leader may need this node's vote first. A manager that does not lead answers any session with its list.
+    // A leader may need this node's vote first. A manager that does not lead answers any session
+    // with its list.
     let redirect = async {
         calls.open(addr, Expect::AnyManager, Method::Session).await.ok()?.recv().await.ok()?
     };
@@ -221,7 +224,8 @@ async fn try_join(
     let (identity, response) = ask_to_join(&*ports, &token, &key, &managers, options).await?;
     let node_id = identity.node_id();
     if !response.managers.iter().any(|peer| peer.node_id == node_id) {
-        // The node is not in this cluster's Raft, so any log on its disk is from another membership.
+        // The node is not in this cluster's Raft, so any log on its disk is from another
+        // membership.
         node.files.forget_raft()?;
     }
     ports.identity().swap(Some(identity.clone()));
@@ -242,7 +246,8 @@ async fn try_join(
     member::start(node, ports, &identity, record).await
 }
 
-/// The addresses to join through. A name that can't be looked up is an error only if no other address is left.
+/// The addresses to join through. A name that can't be looked up is an error only if no other
+/// address is left.
 async fn look_up_managers(options: &JoinOptions) -> Result<Vec<SocketAddr>, LifecycleError> {
     let mut managers = Vec::new();
     let mut failure = LifecycleError::NoRemote;
@@ -361,7 +366,8 @@ async fn try_resume(node: &Arc<Context>) -> Result<(), LifecycleError> {
     come_back(node, ports, &identity, record).await
 }
 
-/// Starts a former member. It runs its tasks even if its manager does not start; the role loop retries that.
+/// Starts a former member. It runs its tasks even if its manager does not start; the role loop
+/// retries that.
 async fn come_back(
     node: &Arc<Context>,
     ports: Arc<dyn Ports>,
@@ -380,8 +386,9 @@ async fn come_back(
     member::start(node, ports, identity, record).await
 }
 
-/// Rebuilds the record of addresses from the daemon's options. A node is not identified by its address, so the managers
-/// treat a wrong guess as a change of address. The agent remembers the managers by itself.
+/// Rebuilds the record of addresses from the daemon's options. A node is not identified by its
+/// address, so the managers treat a wrong guess as a change of address. The agent remembers the
+/// managers by itself.
 fn rebuild_record(node: &Context, damage: &RecordError) -> Result<NodeRecord, LifecycleError> {
     let (listen, advertise) = address::choose(&node.options, "", "", &[])?;
     tracing::error!(
@@ -416,7 +423,8 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
         }
         leaving::remove_tasks(node).await;
     } else if force && matches!(*state, State::Alone) {
-        // A node that has lost both its certificate and its record starts alone, but still has its tasks and networks.
+        // A node that has lost both its certificate and its record starts alone, but still has its
+        // tasks and networks.
         if node.files.has_leftovers() {
             leaving::remove_tasks(node).await;
         } else if !node.machine.remove_overlay().await {

@@ -1,5 +1,5 @@
-//! Serves the bulk port: managers read the logs of this node's tasks, its load, and its paths to its peers, and
-//! reach into its tasks. Nodes get images, and send the data of volumes.
+//! Serves the bulk port: managers read the logs of this node's tasks, its load, and its paths to
+//! its peers, and reach into its tasks. Nodes get images, and send the data of volumes.
 
 use crate::machine::KnownManagers;
 use async_trait::async_trait;
@@ -40,7 +40,8 @@ pub(super) struct BulkHandler {
 
 #[async_trait]
 impl RpcHandler for BulkHandler {
-    /// Grants access by the node's list of managers. There is no list of workers, so the leader is asked about those.
+    /// Grants access by the node's list of managers. There is no list of workers, so the leader is
+    /// asked about those.
     fn rights(&self, caller: &PeerIdentity) -> Access {
         let is_listed =
             (self.managers)().iter().any(|manager| Expect::exactly(manager).admits(caller));

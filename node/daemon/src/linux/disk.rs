@@ -1,7 +1,8 @@
-//! Watches whether the data root is nearly out of space or inodes, and frees what can be made again.
+//! Watches whether the data root is nearly out of space or inodes, and frees what can be made
+//! again.
 //!
-//! It never removes a container, a volume, a log or a user's image. The copies of images that the cluster can do
-//! without go earlier, at `image-disk-marks`.
+//! It never removes a container, a volume, a log or a user's image. The copies of images that the
+//! cluster can do without go earlier, at `image-disk-marks`.
 
 use shoal_api::BuildCache;
 use shoal_model::error::chain;
@@ -14,7 +15,8 @@ use tokio::time::Instant;
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 /// Time between two clean-ups while a shortage lasts.
 const CLEAN_PERIOD: Duration = Duration::from_secs(60);
-/// A disk with this much free space never counts as nearly full, however small a share of it that is.
+/// A disk with this much free space never counts as nearly full, however small a share of it that
+/// is.
 const ENOUGH_BYTES: u64 = 10 << 30;
 const ENOUGH_INODES: u64 = 500_000;
 /// The directories of the data root that grow. Each may be a file system of its own.
@@ -111,7 +113,8 @@ pub(crate) fn disk_shortage(
 }
 
 impl Usage {
-    /// A shortage ends only when twice the minimum is free, so that a disk near the limit does not flap.
+    /// A shortage ends only when twice the minimum is free, so that a disk near the limit does not
+    /// flap.
     fn is_short(self, min_free_percent: u8, enough: u64, was_short: bool) -> bool {
         let share =
             (self.used.saturating_add(self.free) / 100).saturating_mul(min_free_percent.into());

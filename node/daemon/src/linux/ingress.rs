@@ -1,4 +1,5 @@
-//! Keeps the node's proxy in line with the leader's state, and with what the overlay finds out about other nodes.
+//! Keeps the node's proxy in line with the leader's state, and with what the overlay finds out
+//! about other nodes.
 
 use futures_util::StreamExt as _;
 use shoal_agent::SinkError;
@@ -30,7 +31,8 @@ pub(super) struct Ingress {
 
 #[derive(Default)]
 struct States {
-    /// `None` until the leader has sent one. A proxy that an earlier daemon started works on meanwhile.
+    /// `None` until the leader has sent one. A proxy that an earlier daemon started works on
+    /// meanwhile.
     newest: Option<Arc<NetState>>,
     /// What the proxy is known to use.
     applied: Option<Arc<IngressState>>,
@@ -50,7 +52,8 @@ impl Ingress {
         self.apply(&mut states).await
     }
 
-    /// Takes the tasks of a node that stops answering out of rotation, without waiting for the managers.
+    /// Takes the tasks of a node that stops answering out of rotation, without waiting for the
+    /// managers.
     pub(super) async fn follow(&self) {
         let mut rounds = self.overlay.rounds();
         while rounds.next().await.is_some() {
@@ -111,7 +114,8 @@ impl Ingress {
     }
 }
 
-/// A certificate that proves nothing and names no site. A load balancer needs one to check this node by its address.
+/// A certificate that proves nothing and names no site. A load balancer needs one to check this
+/// node by its address.
 fn nameless_certificate() -> Option<SiteCertificate> {
     let made = site::temporary("shoal.invalid", SystemTime::now().into());
     let made = made

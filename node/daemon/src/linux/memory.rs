@@ -1,4 +1,5 @@
-//! Watches whether the machine is nearly out of memory. It only tells: nothing is moved or stopped for that.
+//! Watches whether the machine is nearly out of memory. It only tells: nothing is moved or stopped
+//! for that.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -27,7 +28,8 @@ impl MemoryWatch {
         self.take(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default())
     }
 
-    /// A shortage ends only when twice the minimum is available, so that a machine near the limit does not flap.
+    /// A shortage ends only when twice the minimum is available, so that a machine near the limit
+    /// does not flap.
     fn take(&self, meminfo: &str) -> bool {
         let kib = |name| {
             let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;

@@ -1,7 +1,8 @@
-//! Moves an automatically chosen bulk port when another daemon on this machine wants it as its control port.
+//! Moves an automatically chosen bulk port when another daemon on this machine wants it as its
+//! control port.
 //!
-//! Its holder listens on a unix socket that is named after the port and its network namespace. An abstract name would be open
-//! to containers in the host's network.
+//! Its holder listens on a unix socket that is named after the port and its network namespace. An
+//! abstract name would be open to containers in the host's network.
 
 use shoal_transport::Endpoint;
 use std::io::{self, Read as _};
@@ -47,7 +48,8 @@ pub(super) async fn give_way(bulk: Endpoint, port: watch::Sender<u16>) -> io::Re
     Ok(())
 }
 
-/// Asks the daemon whose bulk port is at `addr`, if there is one, and waits until the address is free.
+/// Asks the daemon whose bulk port is at `addr`, if there is one, and waits until the address is
+/// free.
 pub(super) fn ask_for(addr: std::net::SocketAddr) -> io::Result<()> {
     if is_free_within(addr, Duration::ZERO) {
         return Ok(());

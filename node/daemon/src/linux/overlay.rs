@@ -1,7 +1,8 @@
-//! The node's part in networks across hosts: starts it, feeds it, and asks the managers for addresses.
+//! The node's part in networks across hosts: starts it, feeds it, and asks the managers for
+//! addresses.
 //!
-//! A machine that can't have an overlay is a node all the same: its containers are refused networks of the cluster,
-//! with the reason.
+//! A machine that can't have an overlay is a node all the same: its containers are refused networks
+//! of the cluster, with the reason.
 
 use super::ingress::Ingress;
 use crate::machine::{KnownManagers, MeshPlace, Overlay};
@@ -86,7 +87,8 @@ impl OverlaySettings {
         }
     }
 
-    /// Starts the overlay, and makes the engine use it. If that fails, the engine receives the reason.
+    /// Starts the overlay, and makes the engine use it. If that fails, the engine receives the
+    /// reason.
     pub(super) async fn start(
         &self,
         place: MeshPlace,
@@ -120,7 +122,8 @@ impl OverlaySettings {
         with(Some(overlay))
     }
 
-    /// Takes the cluster's networks from the engine and the machine. Returns whether the machine had any.
+    /// Takes the cluster's networks from the engine and the machine. Returns whether the machine
+    /// had any.
     pub(super) async fn remove(&self, engine: &EngineHandle) -> bool {
         release_floating(&self.floating).await;
         let running = engine.overlay();
@@ -140,7 +143,8 @@ impl OverlaySettings {
     }
 }
 
-/// Takes the floating addresses off this machine. A failure is only logged, so that the caller does the rest of its work.
+/// Takes the floating addresses off this machine. A failure is only logged, so that the caller does
+/// the rest of its work.
 pub(crate) async fn release_floating(floating: &FloatingHandle) {
     if let Err(err) = floating.release().await {
         tracing::error!(err = %chain(&err), "failed to remove the floating addresses from this machine");
@@ -151,7 +155,8 @@ pub(crate) fn docker_is_in_swarm() -> bool {
     Path::new(DOCKER_SWARM_STATE).exists()
 }
 
-/// Avoids Swarm's port if Docker is in a swarm. After a reboot Docker may start later, and it can't use another port.
+/// Avoids Swarm's port if Docker is in a swarm. After a reboot Docker may start later, and it can't
+/// use another port.
 pub(crate) fn default_mesh_port(port: u16) -> u16 {
     if port == DEFAULT_DATA_PATH_PORT && docker_is_in_swarm() { port + 1 } else { port }
 }
@@ -214,7 +219,8 @@ impl Overlay for KernelOverlay {
 }
 
 impl KernelOverlay {
-    /// Takes over the floating addresses of the last daemon, and gives all up when the node is removed from the cluster.
+    /// Takes over the floating addresses of the last daemon, and gives all up when the node is
+    /// removed from the cluster.
     async fn keep_floating(&self, agent: AgentHandle) {
         if let Err(err) = self.floating.resume().await {
             tracing::warn!(err = %chain(&err), "failed to watch over the floating addresses");
@@ -313,7 +319,8 @@ impl NetworkSink for Sink {
 
 /// Asks the managers for addresses of this node's own containers.
 pub(super) struct Addresses {
-    /// Only the connector is kept, rather than all of the node's ports, because this value may outlive them.
+    /// Only the connector is kept, rather than all of the node's ports, because this value may
+    /// outlive them.
     pub(super) calls: Arc<dyn Connector>,
     pub(super) managers: KnownManagers,
 }

@@ -12,8 +12,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// A port may stay taken for a moment: the bulk port of the last membership is closed in the background, and a child
-/// process holds a copy of every socket until its `exec`.
+/// A port may stay taken for a moment: the bulk port of the last membership is closed in the
+/// background, and a child process holds a copy of every socket until its `exec`.
 const CLOSING_MAX: std::time::Duration = std::time::Duration::from_millis(250);
 
 pub(crate) struct QuicPorts {
@@ -22,7 +22,8 @@ pub(crate) struct QuicPorts {
     /// The endpoint for blobs and logs. It runs on its own thread.
     bulk: Endpoint,
     bulk_port: watch::Receiver<u16>,
-    /// The endpoint for outgoing calls other than Raft's. Its connections run on the ordinary runtime.
+    /// The endpoint for outgoing calls other than Raft's. Its connections run on the ordinary
+    /// runtime.
     calls: Endpoint,
     thread: RaftRuntime,
     bulk_thread: BulkRuntime,
@@ -51,7 +52,8 @@ impl QuicPorts {
             let _entered = thread.handle().enter();
             let reset_secret = secret("stateless reset, control");
             let options = EndpointOptions { reset_secret, ..EndpointOptions::control() };
-            // Only the attempt tells: a daemon that starts at the same moment may take a port that was just free.
+            // Only the attempt tells: a daemon that starts at the same moment may take a port that
+            // was just free.
             bind("control", listen, options.clone()).or_else(|_| {
                 if let Err(err) = neighbours::ask_for(listen) {
                     tracing::debug!(%err, "no daemon makes way for the control port");
@@ -179,7 +181,8 @@ impl BulkRuntime {
 
 impl Drop for BulkRuntime {
     fn drop(&mut self) {
-        // Dropping a runtime waits for its threads, which would block the other tasks of the calling thread.
+        // Dropping a runtime waits for its threads, which would block the other tasks of the
+        // calling thread.
         self.stop();
     }
 }

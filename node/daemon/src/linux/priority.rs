@@ -1,4 +1,5 @@
-//! The system call behind the priority of Raft's threads. The manager has no unsafe code, so it is passed in.
+//! The system call behind the priority of Raft's threads. The manager has no unsafe code, so it is
+//! passed in.
 
 use shoal_raft::Priority;
 use std::io;

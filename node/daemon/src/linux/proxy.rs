@@ -1,4 +1,5 @@
-//! Connects the proxy's handle to the engine, which knows who has published a port, and to those who read its counts.
+//! Connects the proxy's handle to the engine, which knows who has published a port, and to those
+//! who read its counts.
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -59,7 +60,8 @@ pub(crate) fn request_source(proxy: ProxyHandle) -> impl Fn() -> BoxFuture<'stat
     }
 }
 
-/// The service or container that has published a TCP port. Its socket would only lead to the daemon or to netd.
+/// The service or container that has published a TCP port. Its socket would only lead to the daemon
+/// or to netd.
 async fn publisher(engine: EngineHandle, port: u16) -> Option<String> {
     let is_in_mesh = |port_config: &PortConfig| {
         (port_config.mode, port_config.protocol, port_config.published)

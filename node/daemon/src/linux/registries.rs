@@ -1,4 +1,5 @@
-//! Asks registries for the leader, which follows the tags of images and confirms those that deployers name.
+//! Asks registries for the leader, which follows the tags of images and confirms those that
+//! deployers name.
 
 use async_trait::async_trait;
 use shoal_agent::images::Spread;

@@ -1,4 +1,5 @@
-//! The numbers of the cluster's objects. Only the leader reports them, so that a sum counts each object once.
+//! The numbers of the cluster's objects. Only the leader reports them, so that a sum counts each
+//! object once.
 
 use super::scrape::Scrape;
 use prometheus_client::metrics::MetricType::{Counter, Gauge};

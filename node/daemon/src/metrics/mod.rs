@@ -19,7 +19,8 @@ use shoal_store::consensus::Leadership;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a part of the daemon has to supply its metrics; after that the rest is reported without them.
+/// How long a part of the daemon has to supply its metrics; after that the rest is reported without
+/// them.
 const PART_MAX: Duration = Duration::from_secs(2);
 
 /// Numbers of everything that runs now.

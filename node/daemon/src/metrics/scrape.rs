@@ -1,6 +1,7 @@
 //! Collects the samples of one scrape, for prometheus-client to encode.
 //!
-//! The daemon's parts keep their own counts, so a scrape registers values that were just read, not live counters.
+//! The daemon's parts keep their own counts, so a scrape registers values that were just read, not
+//! live counters.
 
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;
@@ -39,7 +40,8 @@ impl Scrape {
         self.family(MetricType::Counter, name, help, [], [([], value)]);
     }
 
-    /// Adds samples, each with its label values in the order of `labels`. A family without samples is left out.
+    /// Adds samples, each with its label values in the order of `labels`. A family without samples
+    /// is left out.
     pub(super) fn family<'a, const N: usize, V: Into<Number>>(
         &mut self,
         kind: MetricType,
@@ -56,7 +58,8 @@ impl Scrape {
         self.0.register(name, help.trim_end_matches('.'), Family { kind, samples });
     }
 
-    /// Adds histograms, each with its label's value, its counts and its sum. There is one count more than `bounds`.
+    /// Adds histograms, each with its label's value, its counts and its sum. There is one count
+    /// more than `bounds`.
     pub(super) fn histograms<'a>(
         &mut self,
         name: &str,

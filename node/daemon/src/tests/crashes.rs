@@ -1,4 +1,5 @@
-//! A daemon restarts from the files of each step of a transition. It must be wholly inside the cluster or outside.
+//! A daemon restarts from the files of each step of a transition. It must be wholly inside the
+//! cluster or outside.
 
 use super::host::Host;
 use shoal_api::{InitOptions, LocalState};
@@ -117,7 +118,8 @@ async fn assert_all_or_nothing(crashed: &Host, crashes: Vec<TempDir>) {
     assert_eq!(outcomes, ["active", "inactive"].into());
 }
 
-/// Copies the data root at each step that has other files than the step before. Then stops the node.
+/// Copies the data root at each step that has other files than the step before. Then stops the
+/// node.
 async fn crashes_during(host: &Host, transition: impl Future<Output = ()>) -> Vec<TempDir> {
     let (copies, received) = std::sync::mpsc::channel();
     let root = host.root.path().to_owned();

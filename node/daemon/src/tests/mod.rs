@@ -1,4 +1,5 @@
-//! The lifecycle's transitions, with real managers, agents, files and QUIC on loopback, but without containers.
+//! The lifecycle's transitions, with real managers, agents, files and QUIC on loopback, but without
+//! containers.
 
 mod crashes;
 mod host;

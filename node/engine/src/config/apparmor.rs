@@ -14,8 +14,8 @@ const LOADED_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
 const PARSERS: [&str; 3] =
     ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser", "/usr/bin/apparmor_parser"];
 
-/// The program that compiles profiles, if this daemon may load any. It is looked for once, so that containers and their
-/// execs agree.
+/// The program that compiles profiles, if this daemon may load any. It is looked for once, so that
+/// containers and their execs agree.
 static PARSER: LazyLock<Option<&str>> = LazyLock::new(|| {
     let may_load = is_enabled() && std::fs::File::open(LOADED_PROFILES).is_ok();
     PARSERS.into_iter().find(|path| may_load && Path::new(path).exists())
@@ -41,8 +41,8 @@ pub(crate) fn warning() -> Option<String> {
 
 /// Loads the default profile, if this machine can have it. Blocks.
 ///
-/// The first call replaces the text of an earlier version. Later calls load it only if somebody has unloaded it, as
-/// `aa-remove-unknown` does.
+/// The first call replaces the text of an earlier version. Later calls load it only if somebody has
+/// unloaded it, as `aa-remove-unknown` does.
 pub(crate) fn load_default() -> io::Result<()> {
     static IS_OURS: Mutex<bool> = Mutex::new(false);
     let Some(parser) = *PARSER else { return Ok(()) };
@@ -63,9 +63,10 @@ pub(crate) fn load_default() -> io::Result<()> {
     written
 }
 
-/// Takes the default profile from an exec if the container's first process `pid` is unconfined: the container is older
-/// than the profile, or somebody has unloaded that. Otherwise the exec could not start, or could not signal the
-/// container's processes, and a health check would fail for a healthy program.
+/// Takes the default profile from an exec if the container's first process `pid` is unconfined: the
+/// container is older than the profile, or somebody has unloaded that. Otherwise the exec could not
+/// start, or could not signal the container's processes, and a health check would fail for a
+/// healthy program.
 pub(crate) fn follow_container(process: &mut Process, pid: u32) {
     if process.apparmor_profile().as_deref() != Some(DEFAULT_PROFILE) {
         return;
@@ -77,7 +78,8 @@ pub(crate) fn follow_container(process: &mut Process, pid: u32) {
 }
 
 fn text() -> String {
-    // Without a policy version, AppArmor 3 and later don't enforce the rules for sockets. AppArmor 2 has none.
+    // Without a policy version, AppArmor 3 and later don't enforce the rules for sockets. AppArmor
+    // 2 has none.
     let has_versions = Path::new("/etc/apparmor.d/abi/3.0").exists();
     let version = if has_versions { "abi <abi/3.0>,\n" } else { "" };
     // Such as `unconfined`, or `name (enforce)`.

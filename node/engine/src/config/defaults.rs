@@ -1,9 +1,11 @@
-//! The daemon's settings for all of its containers. Each has the meaning of dockerd's flag of the same name.
+//! The daemon's settings for all of its containers. Each has the meaning of dockerd's flag of the
+//! same name.
 
 use shoal_model::spec::Ulimit;
 use std::path::PathBuf;
 
-/// Settings that apply unless a container overrides them. The engine checks the values when it starts.
+/// Settings that apply unless a container overrides them. The engine checks the values when it
+/// starts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerDefaults {
     pub ulimits: Vec<Ulimit>,
@@ -17,7 +19,8 @@ pub struct ContainerDefaults {
     /// The path of a profile in Docker's format, `unconfined` or `builtin`. Empty: `builtin`.
     pub seccomp_profile: String,
     pub init: bool,
-    /// `USER[:GROUP]` or `default`: the user whose subordinate ids the containers use. Empty: no user namespaces.
+    /// `USER[:GROUP]` or `default`: the user whose subordinate ids the containers use. Empty: no
+    /// user namespaces.
     pub userns_remap: String,
     /// Later directories win. `None`: /etc/cdi and /var/run/cdi. An empty list turns CDI off.
     pub cdi_spec_dirs: Option<Vec<PathBuf>>,

@@ -1,5 +1,5 @@
-//! The container configuration that a user requests. Docker's fields in the engine's own types; the API converts at its
-//! edge.
+//! The container configuration that a user requests. Docker's fields in the engine's own types; the
+//! API converts at its edge.
 
 pub(crate) mod apparmor;
 pub(crate) mod defaults;
@@ -293,7 +293,8 @@ impl ResourceLimits {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostConfig {
-    /// `SOURCE:TARGET[:OPTIONS]`; a source with a leading `/` is a path, otherwise the name of a volume.
+    /// `SOURCE:TARGET[:OPTIONS]`; a source with a leading `/` is a path, otherwise the name of a
+    /// volume.
     pub binds: Vec<String>,
     /// Mounts in the long form.
     pub mounts: Vec<ContainerMount>,
@@ -303,8 +304,8 @@ pub struct HostConfig {
     pub volumes_from: Vec<String>,
     pub network_mode: NetworkMode,
     pub port_bindings: BTreeMap<ContainerPort, Vec<PortBinding>>,
-    /// The container of a task reaches the cloud's metadata service even if the cluster closes it. Users' containers
-    /// always do.
+    /// The container of a task reaches the cloud's metadata service even if the cluster closes it.
+    /// Users' containers always do.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cloud_metadata: bool,
     /// Publish every exposed port on a free host port.
@@ -378,7 +379,8 @@ pub struct HostConfig {
     pub userns_host: bool,
     /// Set by the engine at creation, from the daemon's `userns-remap`.
     pub id_map: Option<shoal_runtime::IdMap>,
-    /// The daemon has made the sources of all binds for this container, so they are remapped like volumes. No client can set it.
+    /// The daemon has made the sources of all binds for this container, so they are remapped like
+    /// volumes. No client can set it.
     pub owns_binds: bool,
     /// The client's name for our runtime.
     pub runtime: String,
@@ -403,14 +405,16 @@ impl ContainerConfig {
     }
 }
 
-/// Until when a container may run without a renewal. The shim [stops it](shoal_model::fence) even if no daemon runs.
+/// Until when a container may run without a renewal. The shim [stops it](shoal_model::fence) even
+/// if no daemon runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fencing {
     /// Nanoseconds of CLOCK_BOOTTIME.
     pub deadline_boottime_ns: u64,
 }
 
-/// The configuration that a user requests. In [`crate::ContainerInfo`], the result of merging in the image's settings.
+/// The configuration that a user requests. In [`crate::ContainerInfo`], the result of merging in
+/// the image's settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerConfig {
@@ -433,12 +437,14 @@ pub struct ContainerConfig {
     pub stdin_once: bool,
     /// `KEY=value`; `KEY` alone removes it.
     pub env: Vec<String>,
-    /// Variables from secrets, which replace those of [`Self::env`]. No request of the API can set them.
+    /// Variables from secrets, which replace those of [`Self::env`]. No request of the API can set
+    /// them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secret_env: Vec<shoal_runtime::SecretVariable>,
     /// Command; `None`: the image's, unless the entrypoint is given.
     pub cmd: Option<Vec<String>>,
-    /// Entrypoint; `None`: the image's. An empty one removes it; `[""]` removes the image's command too.
+    /// Entrypoint; `None`: the image's. An empty one removes it; `[""]` removes the image's command
+    /// too.
     pub entrypoint: Option<Vec<String>>,
     /// Working directory; empty: the image's.
     pub working_dir: String,
@@ -459,12 +465,13 @@ pub struct ContainerConfig {
     pub stop_timeout_s: Option<i64>,
     /// No network at all.
     pub network_disabled: bool,
-    /// The container's addresses in networks of the cluster, given out by the managers, for tasks. With any, the container is in
-    /// these networks and not on the default bridge.
+    /// The container's addresses in networks of the cluster, given out by the managers, for tasks.
+    /// With any, the container is in these networks and not on the default bridge.
     pub endpoints: Vec<Endpoint>,
     /// The networks that it names. [`Self::network_requests`] adds the one that its mode implies.
     pub networks: Vec<NetworkRequest>,
-    /// Mode `bridge` implies nothing: the container has left that network, or it is among `networks`.
+    /// Mode `bridge` implies nothing: the container has left that network, or it is among
+    /// `networks`.
     pub off_default_bridge: bool,
     /// Whether the container has the mode `none`, but has left that network and may join others.
     pub off_none: bool,
@@ -476,7 +483,8 @@ pub struct ContainerConfig {
     /// Killed at a deadline that must be renewed; for tasks with `--on-partition stop`.
     pub fencing: Option<Fencing>,
     pub owner: Owner,
-    /// A client starts the container, and it stops when no client is attached. No request of the API can set this.
+    /// A client starts the container, and it stops when no client is attached. No request of the
+    /// API can set this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ends_with_client: bool,
 }

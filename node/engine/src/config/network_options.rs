@@ -31,7 +31,8 @@ pub struct NetworkOptions {
     /// The router of containers on the default bridge, if it is not the bridge itself.
     pub default_gateway: Option<Ipv4Addr>,
     pub default_gateway_v6: Option<Ipv6Addr>,
-    /// The pools that subnets are taken from. If there are none, Docker's are used, starting at 172.17.0.0/16.
+    /// The pools that subnets are taken from. If there are none, Docker's are used, starting at
+    /// 172.17.0.0/16.
     pub address_pools: Vec<AddressPool>,
     /// Options of new networks, by driver.
     pub default_network_opts: BTreeMap<String, BTreeMap<String, String>>,

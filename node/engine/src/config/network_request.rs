@@ -66,7 +66,8 @@ impl NetworkRequest {
         })
     }
 
-    /// Each sysctl as a path below /proc/sys/net with its value; or the first that is not one of the interface.
+    /// Each sysctl as a path below /proc/sys/net with its value; or the first that is not one of
+    /// the interface.
     pub(crate) fn sysctls(&self, interface: &str) -> Result<Vec<(String, String)>, InvalidSysctl> {
         endpoint_sysctls(&self.driver_options, interface)
     }

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use shoal_model::TaskId;
 
-/// Who made a container. It is part of the container's record, and no request of the API can set it.
+/// Who made a container. It is part of the container's record, and no request of the API can set
+/// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Owner {
     /// A client of the API, or a build.

@@ -76,7 +76,8 @@ impl<'a> Security<'a> {
         }
     }
 
-    /// The AppArmor profile in effect, which may be `unconfined`. `None` if the machine can't apply it.
+    /// The AppArmor profile in effect, which may be `unconfined`. `None` if the machine can't apply
+    /// it.
     pub fn apparmor_profile(&self) -> Option<&'a str> {
         match self.apparmor {
             "" if self.privileged => apparmor::has_default().then_some(UNCONFINED),

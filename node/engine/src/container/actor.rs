@@ -33,8 +33,9 @@ const EXIT_LOST: i32 = 255;
 
 const WAIT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A container with `--rm` is there for at least this long after its start, unless a client has stopped it or waited for
-/// it. SDKs ask for its log and exit code only after the start has returned, and rely on Docker being slower than they are.
+/// A container with `--rm` is there for at least this long after its start, unless a client has
+/// stopped it or waited for it. SDKs ask for its log and exit code only after the start has
+/// returned, and rely on Docker being slower than they are.
 const AUTO_REMOVE_AFTER_MIN: Duration = Duration::from_millis(500);
 
 /// One container.
@@ -318,11 +319,13 @@ impl ContainerActor {
             };
             let teardown = start::teardown(&env, &record, run.shim, &lease);
             if lease.asked {
-                // After a crash, addresses go back to the managers only if the record says that the container runs.
+                // After a crash, addresses go back to the managers only if the record says that the
+                // container runs.
                 teardown.await;
                 recording.await;
             } else if has_finished {
-                // The shim takes the exit code with it. After a crash in between, a finished job would run again.
+                // The shim takes the exit code with it. After a crash in between, a finished job
+                // would run again.
                 recording.await;
                 teardown.await;
             } else {
@@ -375,7 +378,8 @@ impl ContainerActor {
         ctx.wait(removal.into_actor(self).map(|removed, actor, ctx| actor.removed(removed, ctx)));
     }
 
-    /// Runs the removal on the daemon's runtime, so that a client that goes away does not stop it half-way.
+    /// Runs the removal on the daemon's runtime, so that a client that goes away does not stop it
+    /// half-way.
     pub(super) fn begin_removal(
         &mut self,
         volumes: bool,
@@ -442,7 +446,8 @@ impl ContainerActor {
         code
     }
 
-    /// Runs the steps of a start on the daemon's runtime: a client that goes away does not stop them half-way.
+    /// Runs the steps of a start on the daemon's runtime: a client that goes away does not stop
+    /// them half-way.
     pub(crate) fn begin_start(&mut self) -> impl Future<Output = Result<Started>> + use<> {
         self.state = self.stopped_state();
         let input = start::StartInput {
@@ -489,7 +494,8 @@ async fn record_exit(
     }
 }
 
-/// A container counts as running until its processes are known to be gone: its successor would share its volumes.
+/// A container counts as running until its processes are known to be gone: its successor would
+/// share its volumes.
 async fn wait_for_end(
     shim: ShimHandle,
     id: shoal_model::ContainerId,

@@ -1,4 +1,5 @@
-//! The network of a container that starts or ends, as far as it involves other containers and listeners.
+//! The network of a container that starts or ends, as far as it involves other containers and
+//! listeners.
 
 use super::directory::{Peer, Rewire};
 use super::env::Env;
@@ -61,8 +62,8 @@ pub(super) async fn warnings(env: &Env, config: &ContainerConfig) -> Vec<String>
     warnings
 }
 
-/// Makes the namespace and gets the addresses; connects nothing yet. After an error, `lease` holds what to release.
-/// The path of another container's namespace is valid while `held` exists.
+/// Makes the namespace and gets the addresses; connects nothing yet. After an error, `lease` holds
+/// what to release. The path of another container's namespace is valid while `held` exists.
 pub(super) async fn make_network(
     env: &Env,
     record: &ContainerRecord,
@@ -87,7 +88,8 @@ pub(super) async fn make_network(
     Ok(NetworkNamespace::Path(path))
 }
 
-/// The container `name`, whose network the container of `record` joins. It must be another one, and run.
+/// The container `name`, whose network the container of `record` joins. It must be another one, and
+/// run.
 pub(super) async fn network_owner(
     env: &Env,
     record: &ContainerRecord,

@@ -1,4 +1,5 @@
-//! Making a container: everything that is wrong with a request is found here, and nothing half-made stays.
+//! Making a container: everything that is wrong with a request is found here, and nothing half-made
+//! stays.
 
 use super::actor::ContainerParts;
 use super::directory::Peer;
@@ -222,7 +223,8 @@ fn check_health(config: &ContainerConfig) -> Result<()> {
     Ok(())
 }
 
-/// Allows only sysctls of a namespace that is not the host's. Any other would change the whole machine.
+/// Allows only sysctls of a namespace that is not the host's. Any other would change the whole
+/// machine.
 fn check_sysctl(key: &str, host: &HostConfig) -> Result<()> {
     let refused = |why: String| EngineError::invalid("sysctl", why);
     let shared = match SysctlNamespace::of(key).map_err(|err| refused(err.to_string()))? {
@@ -271,8 +273,8 @@ fn check_conflicts(config: &ContainerConfig) -> Result<()> {
     Ok(())
 }
 
-/// A container in another one's network exposes no ports. Those of its image are no error, because `inspect` shows
-/// them, and what it shows can be sent to `create` again.
+/// A container in another one's network exposes no ports. Those of its image are no error, because
+/// `inspect` shows them, and what it shows can be sent to `create` again.
 fn check_exposed_ports(config: &ContainerConfig, image: &Image) -> Result<()> {
     // Port bindings have an error of their own.
     let host = &config.host;
@@ -288,7 +290,8 @@ fn check_exposed_ports(config: &ContainerConfig, image: &Image) -> Result<()> {
     ))
 }
 
-/// A container that the configuration names. Clients take "not found" for a missing image, and pull it.
+/// A container that the configuration names. Clients take "not found" for a missing image, and pull
+/// it.
 async fn other_container(env: &Env, field: &str, name: &str) -> Result<Peer> {
     let found = env.find_container(name).await;
     found.map_err(|err| match err {
@@ -297,7 +300,8 @@ async fn other_container(env: &Env, field: &str, name: &str) -> Result<Peer> {
     })
 }
 
-/// The id of the container whose network is joined. If there is none yet, the name stays, and each start looks for it.
+/// The id of the container whose network is joined. If there is none yet, the name stays, and each
+/// start looks for it.
 async fn joined_container(env: &Env, name: &str) -> Result<String> {
     if name.is_empty() {
         return Err(EngineError::invalid(
@@ -320,8 +324,8 @@ async fn resolve_network(env: &Env, mode: &NetworkMode) -> Result<NetworkMode> {
     }
 }
 
-/// Replaces the names of containers whose namespaces are joined with their ids, which no rename changes.
-/// As in Docker, these containers must exist already.
+/// Replaces the names of containers whose namespaces are joined with their ids, which no rename
+/// changes. As in Docker, these containers must exist already.
 async fn resolve_namespaces(env: &Env, host: &mut HostConfig) -> Result<()> {
     for (field, mode) in [("PID mode", &mut host.pid_mode), ("IPC mode", &mut host.ipc_mode)] {
         if let NamespaceMode::Container(name) = mode {
@@ -331,7 +335,8 @@ async fn resolve_namespaces(env: &Env, host: &mut HostConfig) -> Result<()> {
     Ok(())
 }
 
-/// The mounts of `--volumes-from` containers. An anonymous volume goes with the last container that has it.
+/// The mounts of `--volumes-from` containers. An anonymous volume goes with the last container that
+/// has it.
 async fn inherited_mounts(env: &Env, config: &ContainerConfig) -> Result<Vec<MountPoint>> {
     let mut inherited = Vec::new();
     for text in &config.host.volumes_from {
@@ -399,8 +404,8 @@ async fn mount_points(
     Ok(points)
 }
 
-/// Notes an anonymous volume before it is made: should the engine die before the container is visible, the next one
-/// removes it with the container's hidden directory.
+/// Notes an anonymous volume before it is made: should the engine die before the container is
+/// visible, the next one removes it with the container's hidden directory.
 async fn note_volume(env: &Env, id: ContainerId, name: &str) -> Result<()> {
     let path = hidden_dir(&env.containers_dir, id).join(VOLUME_NOTES).join(name);
     blocking("volume note", move || {
@@ -448,7 +453,8 @@ async fn copy_up(env: &Arc<Env>, image: &Image, points: &[MountPoint]) -> Result
         .await
 }
 
-/// Settings that Docker takes, although they have no effect without networks of the container's own.
+/// Settings that Docker takes, although they have no effect without networks of the container's
+/// own.
 fn warnings(config: &ContainerConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     let mode = &config.host.network_mode;

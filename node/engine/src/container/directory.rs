@@ -1,7 +1,7 @@
 //! How a container finds the other containers of its engine.
 //!
-//! The supervisor creates the containers' actors and answers these messages. A container holds only recipients for them,
-//! so it depends neither on the supervisor nor on another container's actor.
+//! The supervisor creates the containers' actors and answers these messages. A container holds only
+//! recipients for them, so it depends neither on the supervisor nor on another container's actor.
 
 use crate::actors::message;
 use crate::error::Result;
@@ -37,15 +37,16 @@ pub(crate) struct Snapshot {
     pub(crate) info: Arc<ContainerInfo>,
     /// Runs that have ended since the engine started.
     pub(crate) exits: u64,
-    /// The exit code of the last run that ended. The next run may have begun before a waiting client looks.
+    /// The exit code of the last run that ended. The next run may have begun before a waiting
+    /// client looks.
     pub(crate) last_exit_code: i32,
     /// Whether the container has been removed.
     pub(crate) gone: bool,
     pub(crate) has_execs: bool,
     /// Notified when a client waits for the container, and so will get its exit code.
     pub(crate) awaited: Arc<tokio::sync::Notify>,
-    /// Held by a start, and by a copy into the stopped container. A second overlay mount of the writable layer
-    /// would delete the work directory of the first.
+    /// Held by a start, and by a copy into the stopped container. A second overlay mount of the
+    /// writable layer would delete the work directory of the first.
     pub(crate) layer_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -57,6 +58,7 @@ message!(FindPeer => Result<Peer>);
 pub(crate) struct Forget(pub(crate) ContainerId);
 message!(Forget => ());
 
-/// Updates a container's network after it was renamed, or after a container that it links to got other addresses.
+/// Updates a container's network after it was renamed, or after a container that it links to got
+/// other addresses.
 pub(crate) struct Rewire;
 message!(Rewire => Result<()>);

@@ -99,7 +99,8 @@ impl Env {
         })
     }
 
-    /// The read-only layers of a container's root: the image's `lower` ones, and [`crate::images::base_layer`] below them.
+    /// The read-only layers of a container's root: the image's `lower` ones, and
+    /// [`crate::images::base_layer`] below them.
     pub(crate) fn root_layers(&self, mut lower: Vec<PathBuf>) -> Vec<PathBuf> {
         lower.extend(self.base_layer.clone());
         lower
@@ -119,8 +120,8 @@ impl Env {
         accounts.resolve(user, &record.config.host.group_add)
     }
 
-    /// The account files of a container. The image's are cached; if the container has written below /etc, they are
-    /// reread each time.
+    /// The account files of a container. The image's are cached; if the container has written below
+    /// /etc, they are reread each time.
     pub(crate) async fn accounts(&self, image_id: &str, layers: Layers) -> Result<Arc<Accounts>> {
         let wrote_etc = layers
             .upper

@@ -163,7 +163,8 @@ async fn begin(
     })
 }
 
-/// Notifies the actor that the process runs, awaits its exit in the background, and returns the streams.
+/// Notifies the actor that the process runs, awaits its exit in the background, and returns the
+/// streams.
 async fn follow(
     env: &Env,
     address: Addr<ContainerActor>,

@@ -1,4 +1,5 @@
-//! The output of an exec or a health check. It ends with the process, even if another process holds the pipes open.
+//! The output of an exec or a health check. It ends with the process, even if another process holds
+//! the pipes open.
 
 use bytes::{Bytes, BytesMut};
 use nix::fcntl::{FcntlArg, fcntl};
@@ -65,8 +66,8 @@ pub(crate) fn discard(terminal: StreamFd, exited: Exited) {
     shoal_spawn::spawn(async move { while pipe.next(&exited).await.is_some() {} });
 }
 
-/// Reads from the kernel directly, because tokio may not have seen the last write yet. The capacity is the limit, because
-/// a surviving process may write forever.
+/// Reads from the kernel directly, because tokio may not have seen the last write yet. The capacity
+/// is the limit, because a surviving process may write forever.
 fn buffered(reader: &impl AsFd) -> Option<Bytes> {
     let capacity = fcntl(reader, FcntlArg::F_GETPIPE_SZ)
         .map_or(TERMINAL_BYTES_MAX, |bytes| bytes.unsigned_abs() as usize);

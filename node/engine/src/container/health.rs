@@ -105,7 +105,8 @@ pub(crate) struct Prober {
     pub(crate) actor: Recipient<ProbeDone>,
     pub(crate) run: u64,
     pub(crate) started: Timestamp,
-    /// The container was already running when this engine started. Its health state is lost, so probe at once.
+    /// The container was already running when this engine started. Its health state is lost, so
+    /// probe at once.
     pub(crate) at_once: bool,
 }
 
@@ -118,7 +119,8 @@ pub(crate) async fn probe_loop(prober: Prober) {
     let limit = or(check.timeout_ns, TIMEOUT_DEFAULT);
     let mut status = HealthStatus::Starting;
     let mut at_once = prober.at_once;
-    // The wall clock is read only once. A jump must not end the start period of a database that is recovering.
+    // The wall clock is read only once. A jump must not end the start period of a database that is
+    // recovering.
     let (head_start, began) = (crate::clock::now().since(prober.started), Instant::now());
     let since_start = || head_start + began.elapsed();
     loop {
@@ -141,8 +143,8 @@ pub(crate) async fn probe_loop(prober: Prober) {
     }
 }
 
-/// `None` if the shim is at fault, the container is paused, or a freeze fell into a failed probe. That says nothing
-/// about the program, and an unhealthy task would be replaced.
+/// `None` if the shim is at fault, the container is paused, or a freeze fell into a failed probe.
+/// That says nothing about the program, and an unhealthy task would be replaced.
 pub(crate) async fn run_probe(
     site: &ProbeSite,
     cmd: Vec<String>,
@@ -182,7 +184,8 @@ pub(crate) enum ProbeError {
     GivenUp { reason: String, output: String },
 }
 
-/// Returns the exit code and the output. The process is killed when `give_up` yields the reason for that.
+/// Returns the exit code and the output. The process is killed when `give_up` yields the reason for
+/// that.
 pub(crate) async fn probe_process(
     site: &ProbeSite,
     cmd: Vec<String>,

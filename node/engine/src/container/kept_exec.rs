@@ -1,4 +1,5 @@
-//! Execs that outlive their daemon. `shoal streams` waits for them, and later daemons find them in `execs/`.
+//! Execs that outlive their daemon. `shoal streams` waits for them, and later daemons find them in
+//! `execs/`.
 //!
 //! That directory is shared between versions, so it is frozen (docs/explanations/shim-and-netd.md).
 

@@ -45,7 +45,8 @@ impl ContainerActor {
         true
     }
 
-    /// Writes the state before this actor does anything else: a later state must not be overwritten by this one.
+    /// Writes the state before this actor does anything else: a later state must not be overwritten
+    /// by this one.
     fn save_first(&self, ctx: &mut Context<Self>) -> oneshot::Receiver<Result<()>> {
         let (done, written) = oneshot::channel();
         let saving = self.save(Durability::Cached).into_actor(self);
@@ -180,19 +181,22 @@ impl Handler<By<Signal>> for ContainerActor {
         });
         let was_paused = matches!(self.state, State::Paused(_));
         let id = self.record.id;
-        // This is saved before the signal, so an engine that finds the container stopped knows that the user wanted it.
+        // This is saved before the signal, so an engine that finds the container stopped knows that
+        // the user wanted it.
         let noted = (is_stopping && self.record.restart_policy() != RestartPolicy::No)
             .then(|| self.save_first(ctx));
         self.emit(self.event("kill").with("signal", number.to_string()).by(author), ctx);
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
-            // A failure is only logged, because a full disk must not keep a container from being stopped.
+            // A failure is only logged, because a full disk must not keep a container from being
+            // stopped.
             if let Some(noted) = noted
                 && let Ok(Err(err)) = noted.await
             {
                 tracing::warn!(container_id = %id, err = chain(&err), "failed to record a manual stop");
             }
             match shim.kill(number, false).await {
-                // The errors mean that the container has just exited, which was the purpose of the signal.
+                // The errors mean that the container has just exited, which was the purpose of the
+                // signal.
                 Ok(()) | Err(ShimError::WrongState { .. } | ShimError::Lost { .. }) => {}
                 Err(err) => return Err(runtime_error("kill", id)(&err)),
             }
@@ -213,7 +217,8 @@ impl Handler<By<Signal>> for ContainerActor {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Freeze {
     On,
-    /// Freezes without recording it, so it works on a full disk, and the next daemon thaws the container.
+    /// Freezes without recording it, so it works on a full disk, and the next daemon thaws the
+    /// container.
     Briefly,
     Off,
 }
@@ -445,7 +450,8 @@ impl Handler<GetShim> for ContainerActor {
     }
 }
 
-/// The shim of a container that runs and was not asked to stop. A freeze would use up the time that it has for that.
+/// The shim of a container that runs and was not asked to stop. A freeze would use up the time that
+/// it has for that.
 pub(crate) struct GetSteadyShim {
     /// A program may ignore its stop signal for good, and must still get its backups.
     pub(crate) may_be_stopping: bool,
@@ -528,7 +534,8 @@ impl Handler<By<Remove>> for ContainerActor {
         if let Some(refusal) = refusal {
             return now(self, Err(EngineError::conflict(refusal)));
         }
-        // A container with `--rm` that has run was about to remove itself, with its anonymous volumes.
+        // A container with `--rm` that has run was about to remove itself, with its anonymous
+        // volumes.
         let due = self.record.config.host.auto_remove && self.stored.started_at.is_some();
         let work = self.begin_removal(message.volumes || due, author);
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|removed, actor, ctx| {

@@ -11,7 +11,8 @@ use std::path::PathBuf;
 #[derive(Debug)]
 pub struct Meter {
     cgroups: Vec<PathBuf>,
-    /// A process in the container's network. Traffic in the network of the host or of another container is counted there.
+    /// A process in the container's network. Traffic in the network of the host or of another
+    /// container is counted there.
     pid: Option<u32>,
 }
 

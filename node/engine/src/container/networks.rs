@@ -1,7 +1,7 @@
 //! Networks and links that come and go while a container exists.
 //!
-//! A running container gets an address before its interface, and gives it back after it. When a step fails, the others
-//! are undone. Of one that does not run, only the requests change.
+//! A running container gets an address before its interface, and gives it back after it. When a
+//! step fails, the others are undone. Of one that does not run, only the requests change.
 
 use super::actor::ContainerActor;
 use super::connect::{self, wiring};
@@ -196,7 +196,8 @@ impl Change {
         }
     }
 
-    /// The place of a network among the requests, and the endpoint there. Overlays are in the same order in both.
+    /// The place of a network among the requests, and the endpoint there. Overlays are in the same
+    /// order in both.
     fn find(&self, names: &[String]) -> Option<(usize, Option<Endpoint>)> {
         let lease = &self.state.lease;
         let mut overlays = lease.overlay();
@@ -282,8 +283,8 @@ impl Change {
         overlay.ask(&overlay.ready().await?, record.id, &record.name, &requests).await.map(drop)
     }
 
-    /// After a crash between the two files a request may lack its endpoint, which `disconnect` or a restart mends. An
-    /// endpoint never lacks its request.
+    /// After a crash between the two files a request may lack its endpoint, which `disconnect` or a
+    /// restart mends. An endpoint never lacks its request.
     async fn save(&self, lease: &Lease) -> Result<()> {
         let dir = self.dir.clone();
         let record = (self.record != *self.before).then(|| self.record.clone());

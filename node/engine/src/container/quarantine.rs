@@ -1,4 +1,5 @@
-//! The directory for containers that could not be recovered. Nothing in it is ever used or deleted by the engine.
+//! The directory for containers that could not be recovered. Nothing in it is ever used or deleted
+//! by the engine.
 
 use crate::disk::{self, Durability};
 use crate::error::{EngineError, Result};

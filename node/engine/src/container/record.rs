@@ -12,7 +12,8 @@ use shoal_model::{ContainerId, Timestamp};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The part that is made at creation. Name, limits and restart policy may be changed by the user afterwards.
+/// The part that is made at creation. Name, limits and restart policy may be changed by the user
+/// afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ContainerRecord {
     pub(crate) id: ContainerId,
@@ -72,7 +73,8 @@ impl ContainerRecord {
     }
 }
 
-/// The state of a container as it is written to disk. Only a start and the recovery after a crash read it.
+/// The state of a container as it is written to disk. Only a start and the recovery after a crash
+/// read it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) enum Phase {
     #[default]
@@ -111,7 +113,8 @@ pub(crate) struct StateRecord {
 }
 
 impl StateRecord {
-    /// Whether a daemon ended the run. An adopted one may have been over before, which only the wall clock can tell.
+    /// Whether a daemon ended the run. An adopted one may have been over before, which only the
+    /// wall clock can tell.
     pub(crate) fn was_halted(&self, is_adopted: bool, ended_at: Timestamp) -> bool {
         self.halted_at.is_some_and(|halted_at| !is_adopted || halted_at <= ended_at)
     }

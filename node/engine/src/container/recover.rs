@@ -44,7 +44,8 @@ struct Attempt {
     reason: String,
 }
 
-/// Warnings for `info` about state that could not be recovered. They persist until an operator deals with them.
+/// Warnings for `info` about state that could not be recovered. They persist until an operator
+/// deals with them.
 pub(crate) async fn warnings(data_root: &Path, images: &ImageStore) -> Result<Vec<String>> {
     let data_root = data_root.to_owned();
     let images = images.clone();
@@ -111,7 +112,8 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
             note(&book, &attempts)?;
             continue;
         }
-        // The attempt is recorded before it begins, so that it counts even if the daemon aborts during it.
+        // The attempt is recorded before it begins, so that it counts even if the daemon aborts
+        // during it.
         note(&book, &attempts)?;
         match recover_one(env, &name, path).await {
             Ok(one) => {
@@ -134,7 +136,8 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
     for name in gone.keys() {
         attempts.0.remove(name);
     }
-    // Successes are recorded at once, or a later crash of the daemon would count against healthy containers.
+    // Successes are recorded at once, or a later crash of the daemon would count against healthy
+    // containers.
     note(&book, &attempts)?;
     let records = found.iter().map(|one| &one.parts.record);
     let known = records.filter(|record| record.unreadable.is_none() || !record.mounts.is_empty());
@@ -158,8 +161,8 @@ fn note(book: &Path, attempts: &Attempts) -> Result<()> {
     unless_full(disk::write_record(book, attempts, Durability::Cached))
 }
 
-/// The daemon must start even on a full disk, or it could not be used to free space. Anything not written here is
-/// rediscovered at the next start.
+/// The daemon must start even on a full disk, or it could not be used to free space. Anything not
+/// written here is rediscovered at the next start.
 fn unless_full(written: Result<()>) -> Result<()> {
     match written {
         Err(err) if err.kind() == ErrorKind::Unavailable => {
@@ -180,8 +183,8 @@ fn directories(containers: &Path) -> Result<Vec<(String, PathBuf)>> {
     Ok(found)
 }
 
-/// A directory whose creation or removal was cut short. No shim can run in one that was never visible; one that was
-/// being removed may have lost its engine before its shim.
+/// A directory whose creation or removal was cut short. No shim can run in one that was never
+/// visible; one that was being removed may have lost its engine before its shim.
 async fn clear_half_made(env: &Env, name: &str, path: &Path) -> Result<()> {
     end_shim(&path.join("bundle")).await;
     let mut volumes: Vec<String> = Vec::new();
@@ -294,8 +297,8 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     Ok(Some(Found { parts, start }))
 }
 
-/// The data root may have been moved since the record was written. If the old one is still there, the container would
-/// go on writing to a copy of its volume that is about to be deleted.
+/// The data root may have been moved since the record was written. If the old one is still there,
+/// the container would go on writing to a copy of its volume that is about to be deleted.
 fn follow_data_root(env: &Env, record: &mut ContainerRecord) {
     for point in Arc::make_mut(&mut record.mounts) {
         let source = match point.kind {
@@ -319,7 +322,8 @@ fn read_records(
         Err(err) if alive => salvage_record(dir, id, chain(&err)),
         record => record?,
     };
-    // 0.1.0 does not renew a spare, so one that would undo a running container's start is not believed.
+    // 0.1.0 does not renew a spare, so one that would undo a running container's start is not
+    // believed.
     let is_believed = !alive || dir.state_path().exists();
     let err = match disk::read_record_or_spare::<StateRecord>(&dir.state_path()) {
         Ok(Some(state)) if is_believed || matches!(state.phase, Phase::Running | Phase::Paused) => {
@@ -374,7 +378,8 @@ fn salvage_state(dir: &ContainerDir) -> StateRecord {
     state
 }
 
-/// Reconciles the record with the shim's actual state. Returns the shim if the container is still running.
+/// Reconciles the record with the shim's actual state. Returns the shim if the container is still
+/// running.
 async fn settle(
     env: &Arc<Env>,
     record: &ContainerRecord,
@@ -426,7 +431,8 @@ fn ended(state: &mut StateRecord, exit: Option<Exit>) {
     state.phase = Phase::Exited;
     state.exit_code = exit.map_or(EXIT_LOST, |exit| exit.code);
     state.oom_killed = exit.is_some_and(|exit| exit.oom_killed);
-    // A shim waits for the daemon, so this one went with its machine or was killed. A shutdown can leave any code.
+    // A shim waits for the daemon, so this one went with its machine or was killed. A shutdown can
+    // leave any code.
     state.interrupted = true;
     state.finished_at = Some(exit.map_or_else(crate::clock::now, |exit| exit.at));
 }

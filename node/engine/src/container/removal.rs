@@ -13,7 +13,8 @@ use std::sync::Arc;
 /// Begins the name of the directory of a container that is removed with its anonymous volumes.
 pub(super) const REMOVING_WITH_VOLUMES: &str = ".removing-v-";
 
-/// Makes the container invisible by one rename and frees its name. Its files are deleted in the background.
+/// Makes the container invisible by one rename and frees its name. Its files are deleted in the
+/// background.
 pub(super) async fn remove(
     env: Arc<Env>,
     record: Arc<ContainerRecord>,
@@ -23,7 +24,8 @@ pub(super) async fn remove(
     author: Author,
 ) -> Result<()> {
     let destroyed = record.event("destroy").by(author);
-    // The name records, for an engine that finds it later, whether to remove the anonymous volumes too.
+    // The name records, for an engine that finds it later, whether to remove the anonymous volumes
+    // too.
     let prefix = if volumes { REMOVING_WITH_VOLUMES } else { ".removing-" };
     let hidden = env.containers_dir.join(format!("{prefix}{}", record.id));
     let from = dir.path().to_owned();

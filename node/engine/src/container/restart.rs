@@ -38,9 +38,9 @@ pub(crate) fn wanted(policy: RestartPolicy, exit_code: i32, restarts: u32) -> bo
     }
 }
 
-/// Whether a container that does not run is started when the engine starts: whether it ended while no engine was
-/// there, or waited for its restart, makes no difference, and one that never ran is not started. `always` overrides
-/// the user's stop, as in Docker.
+/// Whether a container that does not run is started when the engine starts: whether it ended while
+/// no engine was there, or waited for its restart, makes no difference, and one that never ran is
+/// not started. `always` overrides the user's stop, as in Docker.
 pub(crate) fn wanted_at_boot(policy: RestartPolicy, state: &StateRecord) -> bool {
     let allowed = match policy {
         RestartPolicy::UnlessStopped | RestartPolicy::OnFailure { .. } => !state.stopped_by_user,

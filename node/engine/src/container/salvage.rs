@@ -10,7 +10,8 @@ struct RecordFile {
     record: Value,
 }
 
-/// `blank`, with every field of the file that still has a known shape. A file that does not match its checksum has none.
+/// `blank`, with every field of the file that still has a known shape. A file that does not match
+/// its checksum has none.
 pub(super) fn known_fields<T: Serialize + DeserializeOwned>(path: &Path, blank: T) -> T {
     let bytes = shoal_atomic_file::state::read(path).unwrap_or_default();
     let found: RecordFile = serde_json::from_slice(&bytes).unwrap_or_default();

@@ -107,8 +107,8 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     let (idle, bundled) = tokio::join!(spawning, make_bundle(input, &state, made));
     let idle = idle.map_err(|err| start_error(&StartError::from(err)))?;
     let nothing = Lease::default();
-    // Network sysctls may need the links to exist. Without any, links and ports are set up in parallel to the
-    // container.
+    // Network sysctls may need the links to exist. Without any, links and ports are set up in
+    // parallel to the container.
     let links_first = record.config.host.sysctls.keys().any(|key| key.starts_with("net"));
     let ready = match bundled {
         Ok(()) if links_first => connect::apply(env, record, &nothing, &mut made.lease).await,
@@ -201,7 +201,8 @@ async fn write_state(input: &StartInput, state: &StateRecord) -> Result<()> {
 struct Prepared {
     lower: Vec<PathBuf>,
     identity: Identity,
-    /// The directory with its name files: its own, or that of the container whose network it shares.
+    /// The directory with its name files: its own, or that of the container whose network it
+    /// shares.
     names: ContainerDir,
     hostname: String,
 }
@@ -244,8 +245,8 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     Ok(Prepared { lower, identity, names, hostname })
 }
 
-/// Ensures that a bind's source exists, creating it for the container's root if the short form calls for that.
-/// A volume's data is never recreated here.
+/// Ensures that a bind's source exists, creating it for the container's root if the short form
+/// calls for that. A volume's data is never recreated here.
 pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result<()> {
     let path = Path::new(&point.source);
     // A file server that hangs would hold up this thread.
@@ -270,8 +271,8 @@ pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result
     }
 }
 
-/// Another container may have put a link on the way to the new directory, or swapped it for one that holds files. Then
-/// the owner stays.
+/// Another container may have put a link on the way to the new directory, or swapped it for one
+/// that holds files. Then the owner stays.
 fn give_to(dir: &Path, user: Option<u32>, group: Option<u32>) -> std::io::Result<()> {
     let how = OpenHow::new()
         .flags(OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)

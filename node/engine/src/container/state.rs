@@ -1,4 +1,5 @@
-//! The state of a container, as its actor knows it. Every other form of it is derived from this one.
+//! The state of a container, as its actor knows it. Every other form of it is derived from this
+//! one.
 //!
 //! ```text
 //! Created ──► Running ◄──► Paused        Created, Exited ──► Removing ──► (gone)
@@ -7,7 +8,8 @@
 //!        Exited, Restarting                                    Dead
 //! ```
 //!
-//! There is no state for a start in progress, because the actor handles no other message until a start has finished.
+//! There is no state for a start in progress, because the actor handles no other message until a
+//! start has finished.
 
 use super::health::ProbeSite;
 use super::record::Phase;
@@ -41,12 +43,13 @@ pub(super) struct Run {
     pub(super) stop: StopRequest,
     /// The task that runs the health check.
     pub(super) prober: Option<tokio::task::AbortHandle>,
-    /// Kept from the first probe on, so that the container can't stop its probes by spoiling its `/etc/passwd`.
+    /// Kept from the first probe on, so that the container can't stop its probes by spoiling its
+    /// `/etc/passwd`.
     pub(super) probe_site: Option<ProbeSite>,
 }
 
-/// Whether a user has asked for the end of a run. A request never replaces one that is later in this list, because
-/// `restart` escalates to a plain kill when the grace period is over.
+/// Whether a user has asked for the end of a run. A request never replaces one that is later in
+/// this list, because `restart` escalates to a plain kill when the grace period is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum StopRequest {
     /// Nobody has asked for a stop, so the restart policy and `--rm` decide what follows.
@@ -83,7 +86,8 @@ impl State {
         Some(run)
     }
 
-    /// Moves a container that has a run to `Exited`, and returns the run. Any other state stays as it is.
+    /// Moves a container that has a run to `Exited`, and returns the run. Any other state stays as
+    /// it is.
     pub(super) fn end_run(&mut self) -> Option<Run> {
         match std::mem::replace(self, Self::Exited) {
             Self::Running(run) | Self::Paused(run) => Some(run),

@@ -1,6 +1,7 @@
 //! Open streams of containers and execs.
 //!
-//! All state is in fields, never in a future. Any call can be cancelled, and the stream can move to another process.
+//! All state is in fields, never in a future. Any call can be cancelled, and the stream can move to
+//! another process.
 
 use crate::container::exec_output::{ExecPipe, Exited};
 use crate::error::{EngineError, Result, chain};
@@ -111,7 +112,8 @@ pub struct Output {
     #[serde(skip)]
     pub(crate) pending: Option<oneshot::Receiver<Result<AttachOutput>>>,
     pub(crate) live: Option<AttachOutput>,
-    /// Closes when the engine has reported the end of the run. Clients inspect the container as soon as `live` ends.
+    /// Closes when the engine has reported the end of the run. Clients inspect the container as
+    /// soon as `live` ends.
     #[serde(skip)]
     pub(crate) reported: Option<oneshot::Receiver<()>>,
     pub(crate) exec: Option<ExecOutput>,
@@ -201,7 +203,8 @@ impl ExecOutput {
             Some(bytes) = self.stdout.next(&self.exited) => (StdStream::Stdout, bytes),
             Some(bytes) = self.stderr.next(&self.exited) => (StdStream::Stderr, bytes),
             else => {
-                // Clients ask for the exit code once the output has ended: it must be known by then.
+                // Clients ask for the exit code once the output has ended: it must be known by
+                // then.
                 self.exited.wait().await;
                 return None;
             }

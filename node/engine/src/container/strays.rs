@@ -1,8 +1,9 @@
 //! Containers that still run although their records are lost.
 //!
-//! Nothing says any more which task such a container belongs to, so the agent makes another. If that started on the same
-//! volume, two database servers would write the same files. So the kernel is asked which volumes the stray has mounted, and
-//! those are kept from other writers and from removal until it ends. It is never killed, because it may be a healthy database.
+//! Nothing says any more which task such a container belongs to, so the agent makes another. If
+//! that started on the same volume, two database servers would write the same files. So the kernel
+//! is asked which volumes the stray has mounted, and those are kept from other writers and from
+//! removal until it ends. It is never killed, because it may be a healthy database.
 
 use super::env::Env;
 use crate::error::{EngineError, Result};

@@ -206,7 +206,8 @@ impl Handler<By<Create>> for Supervisor {
             let made = made.unwrap_or(Err(EngineError::WorkLost { what: "container creation" }));
             match made {
                 Ok(Made { parts, warnings }) => {
-                    // The event follows the registration, because a listener may ask for the container at once.
+                    // The event follows the registration, because a listener may ask for the
+                    // container at once.
                     let event = actor.register(parts).info().event("create").by(author);
                     ctx.spawn(
                         crate::event::bus::publish(&actor.env.events, event).into_actor(actor),

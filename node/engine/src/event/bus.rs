@@ -82,7 +82,8 @@ impl Handler<CountListeners> for EventBus {
     }
 }
 
-/// Queues the event at once, so events keep the order of the calls. The future ends when the bus has it.
+/// Queues the event at once, so events keep the order of the calls. The future ends when the bus
+/// has it.
 pub(crate) fn publish(bus: &Addr<EventBus>, event: Event) -> impl Future<Output = ()> + use<> {
     // Each address has one place in the mailbox, even in a full one.
     let sent = bus.clone().send(Publish(event));

@@ -9,7 +9,8 @@ use crate::config::ContainerConfig;
 use shoal_model::ContainerId;
 use std::sync::Arc;
 
-/// The user who has asked for something: the name of a login, or `USER@NODE`. `None` if Shoal or a program has caused it.
+/// The user who has asked for something: the name of a login, or `USER@NODE`. `None` if Shoal or a
+/// program has caused it.
 pub type Author = Option<Arc<str>>;
 
 /// An event of this moment, with Docker's attributes of a container.

@@ -88,7 +88,8 @@ impl Subscription {
         self.past.iter().map(|event| event.time).min().unwrap_or_else(crate::clock::now)
     }
 
-    /// The events that pass the filter. A listener that falls too far behind gets an error, which ends the stream.
+    /// The events that pass the filter. A listener that falls too far behind gets an error, which
+    /// ends the stream.
     pub fn into_stream(self) -> BoxStream<'static, Result<Event>> {
         let Self { filter, past, receiver } = self;
         let EventFilter { since, until, filters } = filter;
@@ -103,7 +104,8 @@ impl Subscription {
                 }
             }
         });
-        // The deadline only ends the waiting. Past events are delivered in full, however long that takes.
+        // The deadline only ends the waiting. Past events are delivered in full, however long that
+        // takes.
         let live = match left {
             None => live.boxed(),
             Some(left) => live.take_until(tokio::time::sleep(left)).boxed(),

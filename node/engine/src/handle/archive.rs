@@ -1,4 +1,5 @@
-//! Files in and out of a container (`docker cp`). Every path is resolved by the kernel inside the container's root.
+//! Files in and out of a container (`docker cp`). Every path is resolved by the kernel inside the
+//! container's root.
 
 mod place;
 mod stopped;
@@ -61,7 +62,8 @@ impl EngineHandle {
         Ok((stat, into_stream(tar)))
     }
 
-    /// Unpacks a tar stream into a directory of the container. A stopped container does not start until that is done.
+    /// Unpacks a tar stream into a directory of the container. A stopped container does not start
+    /// until that is done.
     pub async fn archive_put(
         &self,
         name: &str,
@@ -126,7 +128,8 @@ impl EngineHandle {
         .await
     }
 
-    /// Runs blocking `work` with the container's devices and images mounted, to its end even if the client goes away.
+    /// Runs blocking `work` with the container's devices and images mounted, to its end even if the
+    /// client goes away.
     async fn with_mounts<T: Send + 'static>(
         &self,
         info: Arc<ContainerInfo>,
@@ -138,7 +141,8 @@ impl EngineHandle {
     }
 }
 
-/// For a remapped container, `work` gets a thread of its own that creates files as the container's root.
+/// For a remapped container, `work` gets a thread of its own that creates files as the container's
+/// root.
 fn as_container_root(place: &RootedPath, work: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     let Some(map) = &place.id_map else { return work() };
     let failed = |err| write_error(&place.path, err);
@@ -208,7 +212,8 @@ fn write_error(path: &Path, err: io::Error) -> EngineError {
     }
 }
 
-/// Whether a directory belongs to /proc, /sys, /dev or another tmpfs, whose content Docker leaves out as well.
+/// Whether a directory belongs to /proc, /sys, /dev or another tmpfs, whose content Docker leaves
+/// out as well.
 fn is_virtual(dir: &Node) -> io::Result<bool> {
     let kinds = [statfs::PROC_SUPER_MAGIC, statfs::SYSFS_MAGIC, statfs::TMPFS_MAGIC];
     Ok(kinds.contains(&statfs::fstatfs(&dir.fd)?.filesystem_type()))

@@ -1,4 +1,5 @@
-//! A container's file changes, as a list, an archive or an image; and the views of layers that a builder needs.
+//! A container's file changes, as a list, an archive or an image; and the views of layers that a
+//! builder needs.
 
 use crate::container::lifecycle::Freeze;
 use crate::disk::{self, blocking};
@@ -68,7 +69,8 @@ impl EngineHandle {
         Ok(into_stream(tar_stream(move |sink| changes.pack_whole(sink))))
     }
 
-    /// Makes an image of a container's files. The future must not be dropped, or the container may stay frozen.
+    /// Makes an image of a container's files. The future must not be dropped, or the container may
+    /// stay frozen.
     pub async fn commit(&self, name: &str, commit: Commit) -> Result<Image> {
         let entry = self.controllable(name, "commit").await?;
         let info = entry.info();
@@ -155,7 +157,8 @@ impl EngineHandle {
         Ok((images, into_stream(tar)))
     }
 
-    /// The files of an image, for reading. With a directory they can be written too, and the changes go to `dir/upper`.
+    /// The files of an image, for reading. With a directory they can be written too, and the
+    /// changes go to `dir/upper`.
     pub async fn mount_image(&self, image: &Image, dir: Option<&Path>) -> Result<Root> {
         let upper = dir.map(|dir| (dir.join("upper"), dir.join("work")));
         let layers = Layers { lower: self.engine.env.lower(image).await?, upper };
@@ -173,7 +176,8 @@ impl EngineHandle {
         compare(self.engine.env.lower(image).await?, upper.to_owned(), Vec::new()).await
     }
 
-    /// The changes that a container has made to its image. Mount points that were made for it are not among them.
+    /// The changes that a container has made to its image. Mount points that were made for it are
+    /// not among them.
     pub async fn changes_of(&self, container: &ContainerInfo, image: &Image) -> Result<Comparison> {
         let targets = container.mounts.iter().map(|mount| mount.target.as_str());
         let stubs = STUBS.into_iter().chain(targets).map(PathBuf::from).collect();

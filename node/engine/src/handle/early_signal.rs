@@ -1,7 +1,8 @@
 //! A stop signal that comes before the program is ready for it.
 //!
-//! The kernel drops a signal for the first process of a container unless that has a handler (pid_namespaces(7)). A program that is
-//! stopped while it starts, or while its entry script runs, would go on for its whole grace period and then be killed.
+//! The kernel drops a signal for the first process of a container unless that has a handler
+//! (pid_namespaces(7)). A program that is stopped while it starts, or while its entry script runs,
+//! would go on for its whole grace period and then be killed.
 
 use std::time::Duration;
 
@@ -15,13 +16,15 @@ pub(super) struct EarlySignal {
 }
 
 impl EarlySignal {
-    /// Call this before the signal is sent. `None`: the process handles, blocks or ignores it, or has ended.
+    /// Call this before the signal is sent. `None`: the process handles, blocks or ignores it, or
+    /// has ended.
     pub(super) fn of(pid: u32, number: i32) -> Option<Self> {
         let signal = Self { pid, number };
         (!signal.is_in(&["SigCgt", "SigBlk", "SigIgn"])?).then_some(signal)
     }
 
-    /// Waits for `end`. If the process gets a handler for an early signal before that, `repeat` runs once.
+    /// Waits for `end`. If the process gets a handler for an early signal before that, `repeat`
+    /// runs once.
     pub(super) async fn repeat_until(signal: Option<Self>, repeat: impl Future, end: impl Future) {
         let repeating = async {
             if let Some(signal) = signal {

@@ -1,6 +1,7 @@
 //! Keeps all containers from writing to some volumes for a bounded time.
 //!
-//! Nothing of this is recorded or published: the containers count as running, and their shims thaw them.
+//! Nothing of this is recorded or published: the containers count as running, and their shims thaw
+//! them.
 
 use crate::container::lifecycle::{GetShim, GetSteadyShim};
 use crate::handle::EngineHandle;
@@ -35,8 +36,9 @@ pub enum FreezeError {
 }
 
 impl EngineHandle {
-    /// Runs `work` while every container that mounts one of the volumes is frozen and none starts on them. Also returns for how
-    /// long containers were frozen. At `limit`, or when this is dropped, they are thawed and `work` is dropped.
+    /// Runs `work` while every container that mounts one of the volumes is frozen and none starts
+    /// on them. Also returns for how long containers were frozen. At `limit`, or when this is
+    /// dropped, they are thawed and `work` is dropped.
     ///
     /// # Errors
     /// A volume did not stand still for all of `work`.
@@ -78,7 +80,8 @@ impl EngineHandle {
         entry.ask(GetShim("probe")).await.is_ok_and(|shim| shim.was_frozen_since(start))
     }
 
-    /// Waits until no container on the volumes is starting or stopping, and returns their names and shims.
+    /// Waits until no container on the volumes is starting or stopping, and returns their names and
+    /// shims.
     async fn steady_shims(
         &self,
         volumes: &[&str],

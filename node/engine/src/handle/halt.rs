@@ -1,7 +1,7 @@
 //! Ends containers for a machine that shuts down, and for a daemon without live restore.
 //!
-//! Signals go straight to the shims. This does not count as a stop by the user, so restart policies bring the
-//! containers back.
+//! Signals go straight to the shims. This does not count as a stop by the user, so restart policies
+//! bring the containers back.
 
 use super::early_signal::EarlySignal;
 use crate::container::lifecycle::Halt;
@@ -18,8 +18,8 @@ use tokio::time::timeout;
 const KILL_WAIT_MIN: Duration = Duration::from_secs(5);
 
 impl EngineHandle {
-    /// Stops every container, and refuses starts from now on. Gives up after `wait_max`, but never before a
-    /// container has had its own stop timeout.
+    /// Stops every container, and refuses starts from now on. Gives up after `wait_max`, but never
+    /// before a container has had its own stop timeout.
     pub fn stop_all(&self, wait_max: Duration) -> BoxFuture<'_, Result<()>> {
         self.engine.env.closing.store(true, Ordering::SeqCst);
         Box::pin(async move {

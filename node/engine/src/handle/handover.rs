@@ -10,7 +10,8 @@ use shoal_model::ContainerId;
 use shoal_runtime::EndWatch;
 
 impl EngineHandle {
-    /// A wait for the end of the current run that needs no engine. `None` if the container does not run.
+    /// A wait for the end of the current run that needs no engine. `None` if the container does not
+    /// run.
     pub async fn watch_end(&self, id: ContainerId) -> Option<EndWatch> {
         self.entry(&id.to_string()).await.ok()?.address.send(WatchEnd).await.ok()?
     }
@@ -21,7 +22,8 @@ impl EngineHandle {
         log.end = self.watch_end(log.container).await;
     }
 
-    /// Records all execs for the next engine, and returns the running ones. Their output must not be read here any more.
+    /// Records all execs for the next engine, and returns the running ones. Their output must not
+    /// be read here any more.
     pub async fn release_execs(&self) -> Vec<KeptExec> {
         let mut kept = Vec::new();
         let entries = self.engine.supervisor.send(All).await.unwrap_or_default();

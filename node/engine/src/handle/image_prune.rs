@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 impl EngineHandle {
     /// Removes the unused images that `select` accepts. Returns the steps and the freed bytes.
     ///
-    /// An image in use keeps the names that its containers were created with, and at least one. An image in `needs`
-    /// keeps all of its names.
+    /// An image in use keeps the names that its containers were created with, and at least one. An
+    /// image in `needs` keeps all of its names.
     ///
     /// # Errors
     /// The files of an image can't be removed, or the engine stops.
@@ -53,7 +53,8 @@ impl EngineHandle {
     }
 }
 
-/// `used` holds the names that containers were created with. An image without any name goes by its id.
+/// `used` holds the names that containers were created with. An image without any name goes by its
+/// id.
 fn removable_names(image: &Image, in_use: bool, used: &[String]) -> Vec<String> {
     if image.repo_tags.is_empty() && image.repo_digests.is_empty() {
         return vec![image.id.to_string()];

@@ -1,4 +1,5 @@
-//! Looks at a running container from within: a connection to one of its ports, a command that probes it.
+//! Looks at a running container from within: a connection to one of its ports, a command that
+//! probes it.
 
 use crate::config::NetworkMode;
 use crate::container::health::{GetProbeSite, probe_process, run_probe};
@@ -14,18 +15,20 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 
 impl EngineHandle {
-    /// Connects to a TCP port from the container's own network namespace: on loopback, or else on one of its addresses.
-    /// The inner error is the container's answer.
+    /// Connects to a TCP port from the container's own network namespace: on loopback, or else on
+    /// one of its addresses. The inner error is the container's answer.
     ///
     /// # Errors
-    /// The container does not run, or this machine has no socket to spare. That says nothing about its program.
+    /// The container does not run, or this machine has no socket to spare. That says nothing about
+    /// its program.
     pub async fn connect_inside(&self, name: &str, port: u16) -> Result<io::Result<TcpStream>> {
         let mut left = Duration::MAX;
         self.connect_within(name, port, false, &mut left).await
     }
 
-    /// As [`Self::connect_inside`]. Only the waits for the container use up `left`, not this daemon's own work.
-    /// `as_client` leaves out loopback, which no client can reach, if the container has an address.
+    /// As [`Self::connect_inside`]. Only the waits for the container use up `left`, not this
+    /// daemon's own work. `as_client` leaves out loopback, which no client can reach, if the
+    /// container has an address.
     ///
     /// # Errors
     /// As [`Self::connect_inside`].
@@ -98,8 +101,9 @@ impl EngineHandle {
         run_probe(&site, cmd, limit).await.ok_or_else(idle)
     }
 
-    /// Runs a command without events, and returns its exit code and the start of its output. It is killed when `give_up`
-    /// yields the reason for that. Unlike a probe, it also counts if the container was frozen meanwhile.
+    /// Runs a command without events, and returns its exit code and the start of its output. It is
+    /// killed when `give_up` yields the reason for that. Unlike a probe, it also counts if the
+    /// container was frozen meanwhile.
     ///
     /// # Errors
     /// The container does not run, or the command could not start or was given up.

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 /// The networks of the cluster.
 impl EngineHandle {
-    /// Gives the node an overlay. Running containers are registered with it first; then containers may be attached.
+    /// Gives the node an overlay. Running containers are registered with it first; then containers
+    /// may be attached.
     ///
     /// # Errors
     /// When the engine stops.
@@ -37,7 +38,8 @@ impl EngineHandle {
         })
     }
 
-    /// The node is in a cluster and can't have its networks: containers that need one are refused with `reason`.
+    /// The node is in a cluster and can't have its networks: containers that need one are refused
+    /// with `reason`.
     pub fn refuse_overlay(&self, reason: String) {
         self.engine.env.overlay.refuse(reason);
     }

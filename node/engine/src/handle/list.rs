@@ -185,11 +185,12 @@ fn check_value(key: &str, value: &str) -> Result<()> {
 /// Bytes that the compiled patterns of one filter may take together: 4 MiB.
 const PATTERN_BYTES_MAX: usize = 4 << 20;
 
-/// Escapes and classes in the patterns of one filter. Each can stand for thousands of characters before
-/// [`PATTERN_BYTES_MAX`] applies.
+/// Escapes and classes in the patterns of one filter. Each can stand for thousands of characters
+/// before [`PATTERN_BYTES_MAX`] applies.
 const CLASSES_MAX: usize = 1_024;
 
-/// The regular expressions of a `name` filter; none match everything. They match anywhere unless anchored.
+/// The regular expressions of a `name` filter; none match everything. They match anywhere unless
+/// anchored.
 #[derive(Debug)]
 pub struct NamePatterns(RegexSet);
 

@@ -75,7 +75,8 @@ impl EngineHandle {
         })
     }
 
-    /// A handle whose requests name `author` in their events. What follows from them, such as an exit, has no author.
+    /// A handle whose requests name `author` in their events. What follows from them, such as an
+    /// exit, has no author.
     #[must_use]
     pub fn on_behalf_of(&self, author: &str) -> Self {
         Self { engine: self.engine.clone(), author: Some(author.into()) }
@@ -119,12 +120,14 @@ impl EngineHandle {
     /// Starts a container.
     ///
     /// # Errors
-    /// [`EngineError::Start`] carries the exit code that `docker run` ends with; nothing of the attempt is left.
+    /// [`EngineError::Start`] carries the exit code that `docker run` ends with; nothing of the
+    /// attempt is left.
     pub async fn start_container(&self, name: &str) -> Result<()> {
         self.controllable(name, "start").await?.ask(self.by(Start)).await
     }
 
-    /// Asks a container to stop and kills it after the grace. `None`: the container's own grace and signal.
+    /// Asks a container to stop and kills it after the grace. `None`: the container's own grace and
+    /// signal.
     ///
     /// # Errors
     /// `NotModified` when it does not run.
@@ -174,7 +177,8 @@ impl EngineHandle {
         Ok(())
     }
 
-    /// Reports that a client has typed the keys that detach it from a container, or from one of its execs.
+    /// Reports that a client has typed the keys that detach it from a container, or from one of its
+    /// execs.
     pub async fn note_detach(&self, name: &str, exec_id: Option<&str>) {
         let Ok(entry) = self.entry(name).await else { return };
         let event = match exec_id {
@@ -274,7 +278,8 @@ impl EngineHandle {
         Ok(self.wait_begin(name, condition).await?.await)
     }
 
-    /// As [`EngineHandle::wait`], in two parts: once this returns, the wait is registered, and no end is missed.
+    /// As [`EngineHandle::wait`], in two parts: once this returns, the wait is registered, and no
+    /// end is missed.
     ///
     /// # Errors
     /// An unknown container.
@@ -384,7 +389,8 @@ impl EngineHandle {
         logs::read(&entry.info(), &options, entry.ended.clone())
     }
 
-    /// Attaches to a container's standard streams. Before the start the streams wait for it, so that nothing is missed.
+    /// Attaches to a container's standard streams. Before the start the streams wait for it, so
+    /// that nothing is missed.
     ///
     /// # Errors
     /// When the container is paused.
@@ -566,7 +572,8 @@ fn did_not_end(entry: &Entry) -> EngineError {
     ))
 }
 
-/// Waits for the removal of a container with `--rm` that has ended, and stays only for the sake of its client.
+/// Waits for the removal of a container with `--rm` that has ended, and stays only for the sake of
+/// its client.
 async fn hasten_removal(entry: &Entry) {
     let is_due = |now: &Snapshot| {
         let status = now.info.state.status;
@@ -581,7 +588,8 @@ async fn hasten_removal(entry: &Entry) {
     }
 }
 
-/// Waits until the present run has ended and given back all that it held. A later run does not count.
+/// Waits until the present run has ended and given back all that it held. A later run does not
+/// count.
 async fn end_of_run(entry: &Entry) {
     let mut snapshots = entry.snapshots.clone();
     let before = snapshots.borrow().exits;

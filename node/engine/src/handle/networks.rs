@@ -29,8 +29,8 @@ impl EngineHandle {
         self.engine.env.networks.firewall()
     }
 
-    /// Closes the cloud's metadata service to the containers of tasks that have not asked for it, or opens it. This
-    /// applies to running ones too, and later engines keep it.
+    /// Closes the cloud's metadata service to the containers of tasks that have not asked for it,
+    /// or opens it. This applies to running ones too, and later engines keep it.
     ///
     /// # Errors
     /// The packet filter or the disk refuses. The filter is written again within seconds.
@@ -38,8 +38,9 @@ impl EngineHandle {
         self.engine.env.networks.close_cloud_metadata(closed).await
     }
 
-    /// Sentences about what the host's firewall stops: containers' traffic, and the ports that running containers and the
-    /// cluster's services publish here. Those about ports name the command that opens them.
+    /// Sentences about what the host's firewall stops: containers' traffic, and the ports that
+    /// running containers and the cluster's services publish here. Those about ports name the
+    /// command that opens them.
     pub async fn firewall_warnings(&self) -> Vec<String> {
         let mut published = self.engine.env.networks.published_ports();
         let mut is_routed = false;
@@ -54,7 +55,8 @@ impl EngineHandle {
         self.engine.env.networks.firewall_warnings(published, proxy_ports(is_routed)).await
     }
 
-    /// The same for the ports of one service, whether it exists or not. A route needs those of the proxy.
+    /// The same for the ports of one service, whether it exists or not. A route needs those of the
+    /// proxy.
     pub async fn port_warnings(&self, ports: &[&PortConfig], is_routed: bool) -> Vec<String> {
         let published = ports.iter().copied().flat_map(ListenPort::of_service).collect();
         self.engine.env.networks.firewall_warnings(published, proxy_ports(is_routed)).await
@@ -157,8 +159,8 @@ impl EngineHandle {
         self.change_networks(name, "connect", ChangeNetworks::Connect(Box::new(request))).await
     }
 
-    /// Takes a container out of the network that has any of `names`. With `force` also when no manager takes the
-    /// address back now; it stays with the container then.
+    /// Takes a container out of the network that has any of `names`. With `force` also when no
+    /// manager takes the address back now; it stays with the container then.
     ///
     /// # Errors
     /// When it is not in that network, or can't leave it.

@@ -101,8 +101,8 @@ impl EngineHandle {
         Ok(pushed)
     }
 
-    /// Resolves a name in its registry. A name that was only ever assigned on this node is not looked up, because no
-    /// registry has that image.
+    /// Resolves a name in its registry. A name that was only ever assigned on this node is not
+    /// looked up, because no registry has that image.
     ///
     /// # Errors
     /// The registry does not answer within five seconds, or does not know the image.
@@ -135,7 +135,8 @@ impl EngineHandle {
         }
     }
 
-    /// Asks a registry, `host[:port]`, whether it takes these credentials. `None`: it does; else its answer.
+    /// Asks a registry, `host[:port]`, whether it takes these credentials. `None`: it does; else
+    /// its answer.
     ///
     /// # Errors
     /// The name is invalid, or the registry can't be reached.
@@ -344,7 +345,8 @@ impl EngineHandle {
         }
     }
 
-    /// The way out for a volume that containers use, to follow Docker's words, which give only their ids.
+    /// The way out for a volume that containers use, to follow Docker's words, which give only
+    /// their ids.
     async fn how_to_free(&self, name: &str) -> String {
         let Ok(Ok(volume)) = self.engine.env.volumes.send(GetVolume(name.to_owned())).await else {
             return String::new();
@@ -370,11 +372,12 @@ impl EngineHandle {
         )
     }
 
-    /// Removes unused anonymous volumes; with filter `all=true` named ones too. Other filters: `label`, `label!`.
-    /// The volumes named in `keep` stay.
+    /// Removes unused anonymous volumes; with filter `all=true` named ones too. Other filters:
+    /// `label`, `label!`. The volumes named in `keep` stay.
     ///
     /// # Errors
-    /// An invalid filter. As in Docker, that includes `until`, because a volume's last use is not recorded.
+    /// An invalid filter. As in Docker, that includes `until`, because a volume's last use is not
+    /// recorded.
     pub async fn volume_prune(&self, filters: Filters, keep: &BTreeSet<String>) -> Result<Pruned> {
         check_keys(&filters, &["label", "label!", "all"])?;
         let every = crate::handle::filters::switch(&filters, "all")? == Some(true);
@@ -436,8 +439,8 @@ fn no_such_volume(err: EngineError) -> EngineError {
 
 /// Events, facts.
 impl EngineHandle {
-    /// Streams new events (with `since`, buffered ones first). A reader that falls behind gets an error, and its stream
-    /// ends.
+    /// Streams new events (with `since`, buffered ones first). A reader that falls behind gets an
+    /// error, and its stream ends.
     ///
     /// # Errors
     /// A bad filter.
@@ -452,7 +455,8 @@ impl EngineHandle {
         }
     }
 
-    /// Offers `sink` the log of each removed container, just before its files are deleted. It may block.
+    /// Offers `sink` the log of each removed container, just before its files are deleted. It may
+    /// block.
     pub fn offer_removed_logs(&self, sink: RemovedLogSink) {
         self.engine.env.removed_log_sink.get_or_init(|| sink);
     }

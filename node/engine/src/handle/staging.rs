@@ -1,4 +1,5 @@
-//! The engine's interface for moving and replacing the data of volumes. Every change can be repeated.
+//! The engine's interface for moving and replacing the data of volumes. Every change can be
+//! repeated.
 
 use crate::container::env::Env;
 use crate::disk::blocking;
@@ -63,7 +64,8 @@ impl EngineHandle {
         .await
     }
 
-    /// Makes the local volume `from` the data with this stamp, under `name`. Another volume with that name is set aside.
+    /// Makes the local volume `from` the data with this stamp, under `name`. Another volume with
+    /// that name is set aside.
     ///
     /// # Errors
     /// There is no such volume, or a container runs on one that would be renamed.
@@ -97,7 +99,8 @@ impl EngineHandle {
         self.engine.env.volume_dir.2.changes.subscribe()
     }
 
-    /// Says which stamps a leader has as the present data of its volumes. No other data with a stamp is ever pruned.
+    /// Says which stamps a leader has as the present data of its volumes. No other data with a
+    /// stamp is ever pruned.
     pub fn volume_confirm_stamps(&self, stamps: BTreeSet<Stamp>) {
         self.engine.env.volume_dir.2.confirmed.send_replace(stamps);
     }
@@ -116,7 +119,8 @@ impl EngineHandle {
         .await
     }
 
-    /// Closes a volume, and renames it to `NAME.aside-EPOCH`. Returns that name, under which it is open again.
+    /// Closes a volume, and renames it to `NAME.aside-EPOCH`. Returns that name, under which it is
+    /// open again.
     ///
     /// # Errors
     /// There is no such volume, or a container runs on it.
@@ -194,7 +198,8 @@ impl EngineHandle {
         self.on_volumes(move |dir| dir.stamp(&name, stamp)).await
     }
 
-    /// Decides which containers may start on a volume, also after a reboot. Those that run are left alone.
+    /// Decides which containers may start on a volume, also after a reboot. Those that run are left
+    /// alone.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
@@ -203,7 +208,8 @@ impl EngineHandle {
         self.rearrange(move |env, _, _| env.gates.set(&name, gate)).await
     }
 
-    /// Decides whether a container may start to write a volume while another does, also after a reboot.
+    /// Decides whether a container may start to write a volume while another does, also after a
+    /// reboot.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
@@ -212,8 +218,8 @@ impl EngineHandle {
         self.rearrange(move |env, _, _| env.gates.set_one_writer(&name, has_one)).await
     }
 
-    /// Lets containers start on a volume with standby copies until the next reboot. After each reboot they wait for
-    /// another call.
+    /// Lets containers start on a volume with standby copies until the next reboot. After each
+    /// reboot they wait for another call.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
@@ -231,8 +237,8 @@ impl EngineHandle {
         self.rearrange(move |env, _, _| env.gates.unconfirm(&name)).await
     }
 
-    /// Undoes [`Self::volume_gate`], [`Self::volume_limit_writers`] and [`Self::volume_confirm`] for all volumes but those
-    /// in `keep`.
+    /// Undoes [`Self::volume_gate`], [`Self::volume_limit_writers`] and [`Self::volume_confirm`]
+    /// for all volumes but those in `keep`.
     ///
     /// # Errors
     /// The disk fails.
@@ -257,7 +263,8 @@ impl EngineHandle {
     /// Tells whether a container's volumes would let it start, provided that it is fenced.
     ///
     /// # Errors
-    /// [`EngineError::VolumeWithheld`], [`EngineError::StrayWriter`], [`EngineError::PluginAbsent`], or an unknown container.
+    /// [`EngineError::VolumeWithheld`], [`EngineError::StrayWriter`],
+    /// [`EngineError::PluginAbsent`], or an unknown container.
     pub async fn check_volume_gates(&self, container: &str) -> Result<()> {
         let env = &self.engine.env;
         let info = self.entry(container).await?.info();

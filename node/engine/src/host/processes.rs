@@ -1,4 +1,5 @@
-//! The processes of a container, as the host's /proc shows them. Nothing inside the container is read.
+//! The processes of a container, as the host's /proc shows them. Nothing inside the container is
+//! read.
 
 use shoal_model::Timestamp;
 use std::collections::BTreeSet;
@@ -42,7 +43,8 @@ pub struct Process {
     pub command_line: String,
 }
 
-/// The processes in a control group and below it, by id. With `threads`, each thread is an entry. Blocks.
+/// The processes in a control group and below it, by id. With `threads`, each thread is an entry.
+/// Blocks.
 pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
     let uptime = read(Path::new("/proc/uptime"));
     let uptime_s: f64 = uptime.split(' ').next().and_then(|part| part.parse().ok()).unwrap_or(0.0);
@@ -103,7 +105,8 @@ fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
     })
 }
 
-/// Reads a file as lossy UTF-8, so that an odd name can't hide its process. A missing file reads as empty.
+/// Reads a file as lossy UTF-8, so that an odd name can't hide its process. A missing file reads as
+/// empty.
 fn read(path: &Path) -> String {
     let mut bytes = Vec::new();
     let read =

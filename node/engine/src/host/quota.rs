@@ -80,7 +80,8 @@ pub(crate) fn limit(dirs: &[&Path], bytes: u64) -> Result<()> {
         .map_err(EngineError::disk("set a quota for", first))
 }
 
-/// Takes a project without files. The search begins at the inode's number, which keeps several daemons apart.
+/// Takes a project without files. The search begins at the inode's number, which keeps several
+/// daemons apart.
 fn new_project(dir: &File, bytes: u64) -> io::Result<u32> {
     let offset = u32::try_from(dir.metadata()?.ino() % u64::from(PROJECT_MIN)).unwrap_or(0);
     for project in PROJECT_MIN + offset..u32::MAX {

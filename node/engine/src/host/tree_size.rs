@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-/// A file whose size exceeds its blocks by this much counts with its blocks. Smaller differences depend on the file system.
+/// A file whose size exceeds its blocks by this much counts with its blocks. Smaller differences
+/// depend on the file system.
 const HOLE_BYTES_MIN: u64 = 64 << 20;
 
-/// Bytes of all files below a directory, or of one file, without large holes. A file with several names counts once, and one that vanishes not at all.
+/// Bytes of all files below a directory, or of one file, without large holes. A file with several
+/// names counts once, and one that vanishes not at all.
 ///
 /// # Errors
 /// When the daemon stops meanwhile.

@@ -1,8 +1,8 @@
 //! Files that programs expect of Docker: in every container, and in the data root.
 //!
-//! Those of a container come from one layer that all containers share, so they cost nothing at `create` and a start
-//! need not make its mount points. The layer lies below the image: it never changes a directory's owner or mode, and
-//! no path of an image is resolved to make it.
+//! Those of a container come from one layer that all containers share, so they cost nothing at
+//! `create` and a start need not make its mount points. The layer lies below the image: it never
+//! changes a directory's owner or mode, and no path of an image is resolved to make it.
 
 use crate::error::{EngineError, Result, chain};
 use shoal_model::ContainerId;
@@ -37,7 +37,8 @@ fn fill(layer: &Path) -> io::Result<()> {
     or_exists(symlink("/proc/mounts", layer.join("etc/mtab")))
 }
 
-/// cAdvisor skips a container unless `image/overlay2/layerdb/mounts/ID/mount-id` names its directory in `overlay2`.
+/// cAdvisor skips a container unless `image/overlay2/layerdb/mounts/ID/mount-id` names its
+/// directory in `overlay2`.
 fn link_layer_database(data_root: &Path) -> io::Result<()> {
     let database = data_root.join("image/overlay2/layerdb");
     fs::create_dir_all(&database)?;

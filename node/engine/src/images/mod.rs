@@ -1,5 +1,5 @@
-//! Images: an actor that tracks which pulls are under way, and one actor per pull, so that an image asked for twice at
-//! once is fetched once.
+//! Images: an actor that tracks which pulls are under way, and one actor per pull, so that an image
+//! asked for twice at once is fetched once.
 
 pub(crate) mod base_layer;
 pub(crate) mod rootfs;

@@ -1,5 +1,6 @@
-//! A container's root as the engine sees it without entering a namespace: a detached overlay mount, or a running
-//! container's own root. Paths are resolved by the kernel inside that root, so that no link leads out of it.
+//! A container's root as the engine sees it without entering a namespace: a detached overlay mount,
+//! or a running container's own root. Paths are resolved by the kernel inside that root, so that no
+//! link leads out of it.
 
 use crate::error::{EngineError, Result};
 use crate::oci::user::Accounts;
@@ -36,7 +37,8 @@ pub(crate) struct Layers {
 }
 
 impl Layers {
-    /// Mounts the layers without a place in any mount namespace; the mount ends with the value. Blocks.
+    /// Mounts the layers without a place in any mount namespace; the mount ends with the value.
+    /// Blocks.
     pub(crate) fn mount(&self) -> Result<Root> {
         // overlayfs wants two layers or a writable one: a single layer is its own root.
         match (self.lower.as_slice(), &self.upper) {
@@ -62,7 +64,8 @@ fn read_text(root: &Root, path: &str) -> Result<String> {
 /// Whether this kernel takes layer after layer, as those since 6.8 do.
 static TAKES_LAYERS: OnceLock<bool> = OnceLock::new();
 
-/// As [`mount_overlay`], for writing. overlayfs falls back to read-only if the disk has no room for its work directory.
+/// As [`mount_overlay`], for writing. overlayfs falls back to read-only if the disk has no room for
+/// its work directory.
 pub(crate) fn mount_writable(layers: &Layers) -> io::Result<OwnedFd> {
     let mount = mount_overlay(layers)?;
     if fstatvfs(&mount)?.flags().contains(FsFlags::ST_RDONLY) {
@@ -115,8 +118,9 @@ fn mount_by_layers(layers: &Layers) -> io::Result<OwnedFd> {
     owned(raw)
 }
 
-/// Mounts in the private mount namespace of a dedicated thread, and takes the mount out of it. mount(2) has room
-/// for a page of options: layers are named by descriptors, relative to the directory that the thread is in.
+/// Mounts in the private mount namespace of a dedicated thread, and takes the mount out of it.
+/// mount(2) has room for a page of options: layers are named by descriptors, relative to the
+/// directory that the thread is in.
 fn mount_in_namespace(layers: &Layers) -> io::Result<OwnedFd> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().spawn_scoped(scope, || mount_and_take(layers))?;
@@ -201,7 +205,8 @@ mod tests {
     use super::*;
     use std::fs;
 
-    /// Both ways show all layers, the first on top, and mount nothing that anybody else sees. Needs root.
+    /// Both ways show all layers, the first on top, and mount nothing that anybody else sees. Needs
+    /// root.
     #[test]
     fn root_layers_are_stacked_in_either_way() {
         let dir = tempfile::tempdir().unwrap();

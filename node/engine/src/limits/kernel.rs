@@ -65,7 +65,8 @@ fn has_file(group: &Path, controller: &str, files: &[&str]) -> bool {
     files.iter().any(|file| group.join(format!("{controller}.{file}")).exists())
 }
 
-/// The root of v2 has no files for limits, so a child is asked. In doubt the limit is kept, and the start decides.
+/// The root of v2 has no files for limits, so a child is asked. In doubt the limit is kept, and the
+/// start decides.
 fn unified_has(controller: &str, files: &[&str]) -> bool {
     let controls = |group: &Path| {
         let list = fs::read_to_string(group.join("cgroup.controllers")).unwrap_or_default();

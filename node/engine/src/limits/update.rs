@@ -60,7 +60,8 @@ pub(crate) async fn change(
     Err(EngineError::Runtime { action: "update", id, reason: chain(&err) })
 }
 
-/// `to`, with an explicit "no limit" where only `from` has one: the kernel keeps what is not written.
+/// `to`, with an explicit "no limit" where only `from` has one: the kernel keeps what is not
+/// written.
 fn lifting(from: &HostConfig, to: &HostConfig) -> HostConfig {
     let mut host = to.clone();
     let from = &from.resources;

@@ -93,8 +93,8 @@ impl LogConfig {
     }
 }
 
-/// A `max-size` means what it does in Docker, with one file by default. Without it Docker's log has no limit, and here
-/// the files share [`JSON_FILE_BYTES`].
+/// A `max-size` means what it does in Docker, with one file by default. Without it Docker's log has
+/// no limit, and here the files share [`JSON_FILE_BYTES`].
 fn json_file_rotation(options: &mut Options) -> Result<Rotation> {
     let has_size = options.0.get("max-size").is_some_and(|size| !size.is_empty());
     let files = if has_size { 1 } else { LOCAL.files };

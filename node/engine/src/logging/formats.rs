@@ -62,7 +62,8 @@ impl<'a> Message<'a> {
         if self.entry.stream == StreamKind::Stderr { 3 } else { 6 }
     }
 
-    /// The line's id, the piece's number, and whether it is the last. All pieces of a line have one time.
+    /// The line's id, the piece's number, and whether it is the last. All pieces of a line have one
+    /// time.
     fn partial(&self, subject: &Subject) -> Option<[String; 3]> {
         let (piece, LogEntry { stream, time, .. }) = (self.piece?, self.entry);
         let id = format!("{}{:x}{:016x}", short(&subject.id), *stream as u8, time.0);

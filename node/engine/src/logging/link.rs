@@ -65,7 +65,8 @@ impl Link {
     pub(super) async fn open(address: &Address) -> io::Result<Self> {
         Ok(match address {
             Address::Udp(peer) => {
-                // Datagrams don't show which of a name's addresses is served, and IPv4 is the likelier one.
+                // Datagrams don't show which of a name's addresses is served, and IPv4 is the
+                // likelier one.
                 let found = tokio::net::lookup_host(peer).await?.min_by_key(|addr| addr.is_ipv6());
                 let peer = found.ok_or(ErrorKind::HostUnreachable)?;
                 let socket =
@@ -124,7 +125,8 @@ impl Link {
         }
     }
 
-    /// Waits for the collector's end. Closing with unread bytes, such as TLS tickets, would discard unsent ones.
+    /// Waits for the collector's end. Closing with unread bytes, such as TLS tickets, would discard
+    /// unsent ones.
     pub(super) async fn close(self) -> io::Result<()> {
         let Self::Stream(mut stream) = self else { return Ok(()) };
         stream.shutdown().await?;

@@ -1,4 +1,5 @@
-//! Log drivers. The shim always writes files; for a collector, the daemon forwards from those files.
+//! Log drivers. The shim always writes files; for a collector, the daemon forwards from those
+//! files.
 //!
 //! Nothing here ever makes a container wait.
 

@@ -1,7 +1,7 @@
 //! Forwards a container's log files to its collector, at least once.
 //!
-//! A queue is the directory `log-queues/ID`: the shim's files, what to do with them, and how far that has come. It
-//! outlives its container until it is empty, so `run --rm` loses no lines.
+//! A queue is the directory `log-queues/ID`: the shim's files, what to do with them, and how far
+//! that has come. It outlives its container until it is empty, so `run --rm` loses no lines.
 
 use super::collector::Collector;
 use super::driver::Driver;
@@ -26,7 +26,8 @@ use tokio::time::{sleep, timeout};
 const QUEUES_DIR: &str = "log-queues";
 const ORDER_FILE: &str = "queue.json";
 const POSITION_FILE: &str = "position";
-/// Files are polled, because a user gets only 128 inotify descriptors. The pause doubles while nothing comes.
+/// Files are polled, because a user gets only 128 inotify descriptors. The pause doubles while
+/// nothing comes.
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(250);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,7 +77,8 @@ impl Queue {
         disk::write_record_and_spare(&order, &(config, subject), Durability::Synced)
     }
 
-    /// Runs until the container is removed and all is sent, or the engine stops. The sender of `ended` goes in both cases.
+    /// Runs until the container is removed and all is sent, or the engine stops. The sender of
+    /// `ended` goes in both cases.
     pub(crate) async fn forward(self, mut ended: watch::Receiver<bool>) {
         let mut failing = false;
         loop {

@@ -1,4 +1,5 @@
-//! Sends lines that are not a container's to a syslog server, with the connections of the log driver.
+//! Sends lines that are not a container's to a syslog server, with the connections of the log
+//! driver.
 
 use super::collector::Collector;
 use super::formats::rfc5424;
@@ -11,7 +12,8 @@ use std::io;
 /// A syslog server.
 pub struct SyslogServer(Address);
 
-/// One message for a [`SyslogServer`]. None of its texts has a line feed, and only `text` may have spaces.
+/// One message for a [`SyslogServer`]. None of its texts has a line feed, and only `text` may have
+/// spaces.
 #[derive(Debug)]
 pub struct SyslogMessage<'a> {
     /// Eight times the facility, plus the severity.
@@ -30,8 +32,8 @@ impl SyslogServer {
         Some(Self(collector.address))
     }
 
-    /// Sends the messages on a connection of their own. Syslog has no acknowledgement, but a server that closes a stream
-    /// after its end has read all of it.
+    /// Sends the messages on a connection of their own. Syslog has no acknowledgement, but a server
+    /// that closes a stream after its end has read all of it.
     ///
     /// # Errors
     /// The server may lack some of the messages.

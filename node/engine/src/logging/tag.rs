@@ -1,4 +1,5 @@
-//! The template of a log's tag. Go's templates can loop, recurse and double their values, so each of these is bounded.
+//! The template of a log's tag. Go's templates can loop, recurse and double their values, so each
+//! of these is bounded.
 
 use super::options::invalid;
 use crate::error::Result;

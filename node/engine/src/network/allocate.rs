@@ -1,4 +1,5 @@
-//! Gives a container its places in networks: addresses, names of interfaces, names in DNS. No link is made here.
+//! Gives a container its places in networks: addresses, names of interfaces, names in DNS. No link
+//! is made here.
 
 use super::catalogue::Catalogue;
 use super::lease::Lease;
@@ -16,7 +17,8 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 impl Wiring<'_> {
-    /// Makes the namespace of a container that starts, and allocates its addresses. After an error, `lease` holds what to release.
+    /// Makes the namespace of a container that starts, and allocates its addresses. After an error,
+    /// `lease` holds what to release.
     pub(crate) async fn begin(&self, lease: &mut Lease) -> Result<()> {
         let path = self.networks.netns_dir.join(self.id.to_string());
         lease.netns = Some(path.clone());
@@ -25,7 +27,8 @@ impl Wiring<'_> {
         made.map_err(failed("create the network namespace")).and(allocated)
     }
 
-    /// Adds the places that the configuration asks for and `lease` lacks, and brings all names up to date.
+    /// Adds the places that the configuration asks for and `lease` lacks, and brings all names up
+    /// to date.
     pub(crate) async fn allocate(&self, lease: &mut Lease) -> Result<()> {
         let requests = self.config.network_requests();
         let remote: Vec<_> = requests.iter().filter_map(NetworkRequest::for_managers).collect();
@@ -40,7 +43,8 @@ impl Wiring<'_> {
             .any(|end| end.dns_names.first().is_some_and(|old| old != self.name))
             && let Some(joined) = self.overlay.now()
         {
-            // The rename has happened already. Managers that miss it learn the name at the next start.
+            // The rename has happened already. Managers that miss it learn the name at the next
+            // start.
             self.log_failure(
                 self.overlay.ask(&joined, self.id, self.name, &remote).await.map(drop),
             );

@@ -1,4 +1,5 @@
-//! The three networks that every engine has. The default bridge is made from the daemon's settings at each start.
+//! The three networks that every engine has. The default bridge is made from the daemon's settings
+//! at each start.
 
 use super::definition::{check_neighbours, check_pool, choose_gateway};
 use super::networks::{Networks, failed};
@@ -62,7 +63,8 @@ impl BridgeRecord {
 }
 
 impl Networks {
-    /// Adds the predefined networks to the catalogue. `running` is any container's endpoint on the default bridge.
+    /// Adds the predefined networks to the catalogue. `running` is any container's endpoint on the
+    /// default bridge.
     pub(super) async fn predefine(&self, turn: &Turn, running: Option<&Endpoint>) -> Result<()> {
         let path = self.dir.join("networks.json");
         let known = read(&path)?;
@@ -204,7 +206,8 @@ impl Networks {
         })
     }
 
-    /// The address of a vacant bridge that suits the settings and our other networks. Its subnet grows to hold the range.
+    /// The address of a vacant bridge that suits the settings and our other networks. Its subnet
+    /// grows to hold the range.
     fn inherited(&self, ipv6: bool, found: &[IpNet]) -> Option<IpNet> {
         let address = match self.fixed_range(ipv6) {
             None => *found.iter().find(|net| !is_link_local(net.addr()))?,
@@ -229,8 +232,8 @@ impl Networks {
         }
     }
 
-    /// The default bridge's pool: from the settings, else from a bridge that the user made, else `last`, else a new
-    /// one.
+    /// The default bridge's pool: from the settings, else from a bridge that the user made, else
+    /// `last`, else a new one.
     fn default_pool(
         &self,
         ipv6: bool,

@@ -164,7 +164,8 @@ pub(super) fn choose_gateway(pool: &mut Pool) {
     });
 }
 
-/// Refuses a network that would share addresses or a link with another one in a way that can't work.
+/// Refuses a network that would share addresses or a link with another one in a way that can't
+/// work.
 pub(super) fn check_neighbours(network: &Network, known: &Catalogue) -> Result<()> {
     let forbidden = |message: String| Err(EngineError::refused(ErrorKind::Forbidden, message));
     for (place, pool) in network.pools.iter().enumerate() {

@@ -19,7 +19,8 @@ const RESOLV_BYTES_MAX: usize = 64 << 10;
 /// The container can make its files as large as it likes.
 const EDITED_BYTES_MAX: u64 = 16 << 20;
 
-/// The names for the container's own addresses in its /etc/hosts: the whole one, and its first label.
+/// The names for the container's own addresses in its /etc/hosts: the whole one, and its first
+/// label.
 pub(crate) fn own_names(config: &ContainerConfig, hostname: &str) -> String {
     let whole = if config.domainname.is_empty() {
         hostname.to_owned()
@@ -32,7 +33,8 @@ pub(crate) fn own_names(config: &ContainerConfig, hostname: &str) -> String {
     }
 }
 
-/// The content of /etc/hosts with the lines `new` in place of `old`. Other lines that the container wrote are kept.
+/// The content of /etc/hosts with the lines `new` in place of `old`. Other lines that the container
+/// wrote are kept.
 pub(crate) fn changed_hosts(text: &str, old: &[String], new: &[String]) -> String {
     let among = |lines: &[String], line: &str| lines.iter().any(|known| known == line);
     let kept = text.lines().filter(|line| among(new, line) || !among(old, line));

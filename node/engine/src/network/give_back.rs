@@ -30,7 +30,8 @@ struct Pending {
     in_flight: Option<ContainerId>,
 }
 
-/// Containers that have left their networks, and whose addresses the managers have not taken back yet.
+/// Containers that have left their networks, and whose addresses the managers have not taken back
+/// yet.
 #[derive(Debug)]
 pub(crate) struct Returns {
     path: PathBuf,
@@ -47,7 +48,8 @@ impl Returns {
         disk::create_dir_all(dir, 0o700)?;
         let path = dir.join("give-back.json");
         let record = match disk::read_record::<Record>(&path) {
-            // The file is not synced, so a power cut may leave it empty. That must not keep the daemon from starting.
+            // The file is not synced, so a power cut may leave it empty. That must not keep the
+            // daemon from starting.
             Err(err @ EngineError::Record { .. }) if !disk::is_of_other_version(&path) => {
                 tracing::warn!(err = chain(&err), "the list of addresses to release is lost");
                 Record::default()
@@ -72,8 +74,8 @@ impl Returns {
         Ok(())
     }
 
-    /// The container starts again: it keeps its addresses. Waits for the end of a call about it that is under way, so
-    /// that the managers hear of the start last.
+    /// The container starts again: it keeps its addresses. Waits for the end of a call about it
+    /// that is under way, so that the managers hear of the start last.
     pub(crate) async fn cancel(&self, container: ContainerId) -> Result<()> {
         loop {
             let answered = self.answered.notified();

@@ -1,4 +1,5 @@
-//! The network information that a container receives: /etc/hosts, /etc/resolv.conf, and the environment of links.
+//! The network information that a container receives: /etc/hosts, /etc/resolv.conf, and the
+//! environment of links.
 
 use super::lease::{Lease, Linked};
 use super::wiring::Wiring;

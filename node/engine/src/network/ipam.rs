@@ -1,4 +1,5 @@
-//! The owners of addresses. All local networks share one space, so two on one wire never give an address out twice.
+//! The owners of addresses. All local networks share one space, so two on one wire never give an
+//! address out twice.
 
 use super::object::Pool;
 use super::subnets::addresses;
@@ -7,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// How long a freed address is passed over. Taking it earlier means waiting for the removal of its old link.
+/// How long a freed address is passed over. Taking it earlier means waiting for the removal of its
+/// old link.
 const REST: Duration = Duration::from_secs(1);
 
 /// How full a pool is.

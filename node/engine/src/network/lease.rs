@@ -55,7 +55,8 @@ impl Lease {
             .collect()
     }
 
-    /// The endpoints by priority, then local before overlay, dual-stack first, and by name. Overlays keep their order.
+    /// The endpoints by priority, then local before overlay, dual-stack first, and by name.
+    /// Overlays keep their order.
     pub(super) fn ranked(&self) -> Vec<&Endpoint> {
         let mut all: Vec<_> = self.endpoints.iter().collect();
         all.sort_by_key(|end| {

@@ -1,4 +1,5 @@
-//! This node's networks, and the places of containers in them. docs/reference/local-networks.md describes the behaviour.
+//! This node's networks, and the places of containers in them. docs/reference/local-networks.md
+//! describes the behaviour.
 //!
 //! Nothing here knows actors: a container is an id, a name, a configuration and a [`Lease`].
 

@@ -1,7 +1,7 @@
 //! The local networks as objects: created, found and removed.
 //!
-//! A network exists while its record does. Its link is made before the record and removed after it, and the next start
-//! removes links without one.
+//! A network exists while its record does. Its link is made before the record and removed after it,
+//! and the next start removes links without one.
 
 use super::catalogue::Catalogue;
 use super::definition::{NetworkCreate, define};
@@ -141,8 +141,8 @@ impl Networks {
         Ok(network)
     }
 
-    /// Closes the cloud's metadata service to tasks, or opens it. A file keeps the choice for the next engine, which
-    /// writes its rules before any manager can tell it.
+    /// Closes the cloud's metadata service to tasks, or opens it. A file keeps the choice for the
+    /// next engine, which writes its rules before any manager can tell it.
     pub(crate) async fn close_cloud_metadata(&self, closed: bool) -> Result<()> {
         let applied = self.local.close_metadata(closed).await;
         let dir = self.dir.clone();
@@ -158,8 +158,9 @@ impl Networks {
         noted.await.and(applied.map_err(failed("change the packet filter")))
     }
 
-    /// Warnings about chains of the host's firewall that stop containers' traffic, about ports that it keeps closed, and
-    /// about its rules that don't protect `published`. Programs of the host listen on `served`.
+    /// Warnings about chains of the host's firewall that stop containers' traffic, about ports that
+    /// it keeps closed, and about its rules that don't protect `published`. Programs of the host
+    /// listen on `served`.
     pub(crate) async fn firewall_warnings(
         &self,
         published: Vec<ListenPort>,

@@ -60,7 +60,8 @@ impl Pool {
         self.auxiliary.get(ROUTERS[usize::from(self.is_ipv6())]).copied().or(self.gateway)
     }
 
-    /// Addresses that no container gets. A subnet of two has neither a network nor a broadcast address.
+    /// Addresses that no container gets. A subnet of two has neither a network nor a broadcast
+    /// address.
     pub(super) fn reserved(&self) -> Vec<IpAddr> {
         let mut reserved: Vec<_> =
             self.gateway.iter().chain(self.auxiliary.values()).copied().collect();

@@ -1,7 +1,8 @@
 //! The networks of the cluster: how a container gets its places in them, and gives them back.
 //!
-//! The engine is unaware of the cluster. Addresses come with a task, or are asked for through an [`Attacher`]; links
-//! and rules are made by the node's overlay. Both appear once the node is part of a cluster.
+//! The engine is unaware of the cluster. Addresses come with a task, or are asked for through an
+//! [`Attacher`]; links and rules are made by the node's overlay. Both appear once the node is part
+//! of a cluster.
 
 use super::attacher::Attacher;
 use super::give_back::Returns;
@@ -46,7 +47,8 @@ pub(crate) struct Overlay {
     slot: watch::Sender<Slot>,
     pub(crate) returns: Arc<Returns>,
     giving_back: Mutex<Option<AbortHandle>>,
-    /// Containers that exited while there was no overlay to detach them from. Locked while the overlay is installed.
+    /// Containers that exited while there was no overlay to detach them from. Locked while the
+    /// overlay is installed.
     missed: tokio::sync::Mutex<Vec<ContainerId>>,
 }
 
@@ -78,7 +80,8 @@ impl Overlay {
         self.giving_back.lock()
     }
 
-    /// Makes the overlay available. It may have adopted containers that have exited since; those are detached first.
+    /// Makes the overlay available. It may have adopted containers that have exited since; those
+    /// are detached first.
     pub(crate) async fn install(&self, joined: Joined) {
         let mut missed = self.missed.lock().await;
         for container in std::mem::take(&mut *missed) {
@@ -177,7 +180,8 @@ impl Overlay {
 
 async fn detach(joined: &Joined, container: ContainerId) {
     if let Err(err) = joined.handle.detach(container).await {
-        // The interfaces vanish with the namespace, and the daemon cleans up the rest at its next start.
+        // The interfaces vanish with the namespace, and the daemon cleans up the rest at its next
+        // start.
         tracing::warn!(container_id = %container, err = chain(&err), "a container did not leave its networks cleanly");
     }
 }

@@ -1,5 +1,5 @@
-//! Published ports: which addresses and ports of the host lead where. Also what else a lease asks of the packet filter
-//! and of netd.
+//! Published ports: which addresses and ports of the host lead where. Also what else a lease asks
+//! of the packet filter and of netd.
 
 use super::lease::Lease;
 use super::object::{HOST_BINDING, ICC};
@@ -28,7 +28,8 @@ struct Target {
 }
 
 impl ContainerConfig {
-    /// Everything that is to be published. Fixed host ports come first, so that no chosen one is in their way.
+    /// Everything that is to be published. Fixed host ports come first, so that no chosen one is in
+    /// their way.
     pub(crate) fn port_requests(&self) -> Vec<(ContainerPort, PortBinding)> {
         let host = &self.host;
         let mut requests = Vec::new();
@@ -138,7 +139,8 @@ impl Wiring<'_> {
             .collect()
     }
 
-    /// The targets of published ports for IPv4 and IPv6. IPv6 leads to the IPv4 address of a container without IPv6.
+    /// The targets of published ports for IPv4 and IPv6. IPv6 leads to the IPv4 address of a
+    /// container without IPv6.
     fn targets(&self, lease: &Lease) -> [Option<Target>; 2] {
         let [ipv4, ipv6] = [false, true].map(|ipv6| {
             lease.ranked().into_iter().find_map(|end| {
@@ -201,7 +203,8 @@ impl Wiring<'_> {
                     (port.container.protocol, (own.addr(), port.container.port).into())
                 }));
             }
-            // Answers from any of its addresses leave by the default route, wherever the request came in.
+            // Answers from any of its addresses leave by the default route, wherever the request
+            // came in.
             if (!end.is_plain() || bridged().count() > 1)
                 && let Ok(Mac(mac)) = end.mac.parse()
             {

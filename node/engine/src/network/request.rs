@@ -11,11 +11,13 @@ use crate::error::{EngineError, ErrorKind, Result};
 use shoal_model::network::ENDPOINT_INTERFACE_NAME;
 use std::net::IpAddr;
 
-/// Shorter prefixes of a local id are more likely the name of a network of the cluster, such as `db`.
+/// Shorter prefixes of a local id are more likely the name of a network of the cluster, such as
+/// `db`.
 const ID_PREFIX_MIN: usize = 6;
 
 impl ContainerConfig {
-    /// The networks that the container joins at its next start, unless it is a task with networks of its own.
+    /// The networks that the container joins at its next start, unless it is a task with networks
+    /// of its own.
     pub fn network_requests(&self) -> Vec<NetworkRequest> {
         let implied = self.host.network_mode == NetworkMode::Bridge
             && self.endpoints.is_empty()
@@ -125,7 +127,8 @@ pub(crate) fn resolve(
     if request.network == "default" {
         DEFAULT_NETWORK.clone_into(&mut request.network);
     }
-    // The start looks for it again. Clients take "not found" from `create` for a missing image, and pull it.
+    // The start looks for it again. Clients take "not found" from `create` for a missing image, and
+    // pull it.
     let missing = || Some(Network { name: request.network.clone(), ..Network::default() }.into());
     let network = match find_local(networks, overlay, &request.network) {
         Err(EngineError::NoNetwork { .. }) => missing(),

@@ -22,7 +22,8 @@ const CHECK_PERIOD: Duration = Duration::from_secs(5);
 const FIREWALL_PERIOD: Duration = Duration::from_secs(1);
 
 impl Networks {
-    /// Ensures that the kernel and netd have the networks and the running containers' resources, and nothing else of ours.
+    /// Ensures that the kernel and netd have the networks and the running containers' resources,
+    /// and nothing else of ours.
     pub(crate) async fn restore(&self, running: &[(Wiring<'_>, &Lease)]) -> Result<()> {
         let turn = Turn::take().await;
         let presence =
@@ -84,8 +85,8 @@ impl Networks {
         Ok(())
     }
 
-    /// An `idle` engine, without a running container, takes its default bridge along. Other bridges stay: they keep
-    /// their subnets from other daemons. An adopted `docker0` stays too.
+    /// An `idle` engine, without a running container, takes its default bridge along. Other bridges
+    /// stay: they keep their subnets from other daemons. An adopted `docker0` stays too.
     pub(crate) async fn close(&self, idle: bool) -> Result<()> {
         let mut checker = self.changing.lock().await;
         checker.shutdown().await;

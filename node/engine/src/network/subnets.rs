@@ -10,7 +10,8 @@ pub(super) struct Subnets {
     pub(super) pools: Vec<AddressPool>,
     /// Other networks, and the host's own addresses.
     pub(super) used: Vec<IpNet>,
-    /// The host's routes. A VPN may claim all private addresses, so these are only avoided while that is possible.
+    /// The host's routes. A VPN may claim all private addresses, so these are only avoided while
+    /// that is possible.
     pub(super) routed: Vec<IpNet>,
 }
 
@@ -29,7 +30,8 @@ impl Subnets {
     }
 }
 
-/// The configured pools, else Docker's. IPv6 falls back on a unique local /48 that is made from `seed`, in hexadecimal.
+/// The configured pools, else Docker's. IPv6 falls back on a unique local /48 that is made from
+/// `seed`, in hexadecimal.
 pub(super) fn pools(configured: &[AddressPool], seed: &str) -> Vec<AddressPool> {
     let pool = |base: IpAddr, bits, size| AddressPool { base: IpNet::new_assert(base, bits), size };
     let mut pools = configured.to_vec();

@@ -1,4 +1,5 @@
-//! Brings a container from one lease to another. A start, `connect`, `disconnect` and their undoing are all that.
+//! Brings a container from one lease to another. A start, `connect`, `disconnect` and their undoing
+//! are all that.
 
 use super::lease::Lease;
 use super::networks::{Networks, failed};
@@ -34,7 +35,8 @@ pub(super) fn not_wired(err: LocalNetError) -> EngineError {
 }
 
 impl Wiring<'_> {
-    /// Makes the kernel and netd have `new` instead of `old`, and completes `new`. Releases nothing: see [`Self::release_unused`].
+    /// Makes the kernel and netd have `new` instead of `old`, and completes `new`. Releases
+    /// nothing: see [`Self::release_unused`].
     pub(crate) async fn apply(&self, old: &Lease, new: &mut Lease) -> Result<()> {
         let Some(netns) = new.netns.clone() else { return Ok(()) };
         self.choose_ports(old, new)?;
@@ -75,8 +77,8 @@ impl Wiring<'_> {
         self.log_failure(set.map_err(EngineError::disk("change", note)));
     }
 
-    /// Brings back the interfaces and default routes that an unfinished change of an earlier engine took away. Other
-    /// containers are left alone: they may have set their own routes.
+    /// Brings back the interfaces and default routes that an unfinished change of an earlier engine
+    /// took away. Other containers are left alone: they may have set their own routes.
     pub(super) async fn undo_interrupted(&self, lease: &Lease) -> Result<()> {
         let Some(netns) = lease.netns.as_ref().filter(|_| self.change_note().exists()) else {
             return Ok(());
@@ -127,7 +129,8 @@ impl Wiring<'_> {
         }
     }
 
-    /// Gives everything back at the end of a run. Ordinary links go with the namespace, a little later.
+    /// Gives everything back at the end of a run. Ordinary links go with the namespace, a little
+    /// later.
     pub(crate) async fn release(&self, lease: &Lease) {
         let Some(netns) = &lease.netns else { return };
         let local = &self.networks.local;
@@ -143,7 +146,8 @@ impl Wiring<'_> {
                 self.log_failure(local.silence(&end.host_link).await.map_err(not_wired));
             }
         }
-        // This precedes the report of the exit, after which the managers may give the addresses to others.
+        // This precedes the report of the exit, after which the managers may give the addresses to
+        // others.
         if lease.asked || lease.overlay().next().is_some() {
             self.overlay.detach(self.id, lease.asked).await;
         }
@@ -168,8 +172,8 @@ impl Wiring<'_> {
         self.note_links(lease);
     }
 
-    /// Repeats the announcements of its start. That empties its neighbour table, so a container that may have filled
-    /// the table itself is left alone.
+    /// Repeats the announcements of its start. That empties its neighbour table, so a container
+    /// that may have filled the table itself is left alone.
     pub(super) async fn announce_again(&self, lease: &Lease) -> Result<()> {
         let Some(netns) = lease.netns.as_ref().filter(|_| !self.administers_networks()) else {
             return Ok(());
@@ -298,8 +302,8 @@ impl Wiring<'_> {
                 Some(inside) => inside,
                 empty => empty.insert(Inside::enter(netns).await?),
             };
-            // The overlay passes over its internal networks, so any of its interfaces may have the route.
-            // If this undoes a failed change, the route may never have moved.
+            // The overlay passes over its internal networks, so any of its interfaces may have the
+            // route. If this undoes a failed change, the route may never have moved.
             let holders: Vec<_> =
                 before.into_iter().chain(old.overlay()).chain(before.and(local)).collect();
             for end in holders {
@@ -355,7 +359,8 @@ impl Wiring<'_> {
         }
     }
 
-    /// Whether the container has `CAP_NET_ADMIN`, as routers, VPNs and holders of floating addresses do.
+    /// Whether the container has `CAP_NET_ADMIN`, as routers, VPNs and holders of floating
+    /// addresses do.
     fn administers_networks(&self) -> bool {
         let host = &self.config.host;
         let has = |names: &[String], wanted| {

@@ -1,6 +1,8 @@
-//! The Container Device Interface: vendors' files say which nodes, mounts, variables and hooks a device needs.
+//! The Container Device Interface: vendors' files say which nodes, mounts, variables and hooks a
+//! device needs.
 //!
-//! The files are read at each start that requests a device. Nothing in an image selects a device or reaches a hook.
+//! The files are read at each start that requests a device. Nothing in an image selects a device or
+//! reaches a hook.
 
 use crate::config::DeviceRequest;
 use crate::error::{EngineError, Result};
@@ -35,7 +37,8 @@ pub(crate) struct Registry {
     searched: String,
 }
 
-/// One file. Edits are read only when their device is requested, so that one that is not supported hides no other device.
+/// One file. Edits are read only when their device is requested, so that one that is not supported
+/// hides no other device.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Specification {

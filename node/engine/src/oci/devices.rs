@@ -1,4 +1,5 @@
-//! The devices of a container: those that the user names, or all of the host's when it is privileged.
+//! The devices of a container: those that the user names, or all of the host's when it is
+//! privileged.
 
 use crate::config::{DeviceMapping, HostConfig};
 use crate::error::{EngineError, Result};
@@ -16,7 +17,8 @@ const OWN_DEVICES: [&str; 8] =
 /// Directories below each other in /dev that are searched.
 const DEPTH_MAX: usize = 8;
 
-/// Nodes and rules of a container's devices. `named` are those of CDI, each with its access. Blocks.
+/// Nodes and rules of a container's devices. `named` are those of CDI, each with its access.
+/// Blocks.
 pub(crate) fn devices(
     host: &HostConfig,
     mut named: Vec<(LinuxDevice, String)>,
@@ -95,7 +97,8 @@ fn cgroup_rule(text: &str) -> Option<Vec<LinuxDeviceCgroup>> {
     Some(kinds.iter().map(|kind| base::device_rule(true, *kind, major, minor, access)).collect())
 }
 
-/// Every device below `dir`. Entries that can't be read, or that vanish during the scan, are left out of the container.
+/// Every device below `dir`. Entries that can't be read, or that vanish during the scan, are left
+/// out of the container.
 fn host_devices(dir: &Path, depth: usize, nodes: &mut Vec<LinuxDevice>) {
     let Ok(entries) = std::fs::read_dir(dir) else {
         return;

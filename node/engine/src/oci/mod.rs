@@ -109,8 +109,8 @@ pub(crate) fn build(inputs: &Inputs<'_>) -> Result<Spec> {
     Ok(spec)
 }
 
-/// The user's sysctls, and Docker's for a network namespace of the container's own: there, users other than root may
-/// listen on every port, and ping.
+/// The user's sysctls, and Docker's for a network namespace of the container's own: there, users
+/// other than root may listen on every port, and ping.
 fn sysctls(config: &ContainerConfig) -> HashMap<String, String> {
     const OF_OWN_NETWORK: [(&str, &str); 2] = [
         ("net.ipv4.ip_unprivileged_port_start", "0"),
@@ -182,8 +182,8 @@ fn process(
     Ok(process)
 }
 
-/// A process of another user than root has the capabilities only in its bounding set, as in Docker: it gains them
-/// through set-user-ID programs alone.
+/// A process of another user than root has the capabilities only in its bounding set, as in Docker:
+/// it gains them through set-user-ID programs alone.
 fn process_sets(
     identity: &Identity,
     capabilities: &[Capability],
@@ -199,7 +199,8 @@ fn process_sets(
 }
 
 fn user(identity: &Identity) -> User {
-    // The first group is in the list too: a process could otherwise drop it and so pass a check that denies it.
+    // The first group is in the list too: a process could otherwise drop it and so pass a check
+    // that denies it.
     let mut groups = vec![identity.gid];
     groups.extend(identity.groups.iter().filter(|gid| **gid != identity.gid));
     let mut user = User::default();
@@ -225,7 +226,8 @@ fn set_variable(env: &mut Vec<String>, entry: &str) {
     let (key, value) = match entry.split_once('=') {
         Some(("HOME", "")) => return,
         Some((key, _)) => (key, true),
-        // Every process gets a `HOME`. Without one the runtime would open the container's `/etc/passwd`, which may block.
+        // Every process gets a `HOME`. Without one the runtime would open the container's
+        // `/etc/passwd`, which may block.
         None if entry == "HOME" => return,
         None => (entry, false),
     };

@@ -33,7 +33,8 @@ pub(crate) fn system(
     mounts
 }
 
-/// Adds the files of `/etc`, the mounts of devices, and the user's, which replace all others on their targets.
+/// Adds the files of `/etc`, the mounts of devices, and the user's, which replace all others on
+/// their targets.
 pub(crate) fn add_own(
     mounts: &mut Vec<Mount>,
     host: &HostConfig,
@@ -93,7 +94,8 @@ fn user_mount(point: &MountPoint, idmap: Option<&str>, owns_binds: bool) -> Moun
     options.extend(
         (point.submounts == Submounts::Writable).then_some(base::WRITABLE_SUBMOUNTS_OPTION),
     );
-    // Only the engine's own directories are idmapped, or the container's root would own files of the host.
+    // Only the engine's own directories are idmapped, or the container's root would own files of
+    // the host.
     options.extend(
         idmap.filter(|_| owns_binds || (point.kind == MountPointKind::Volume && !point.has_device)),
     );

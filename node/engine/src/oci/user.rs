@@ -1,8 +1,10 @@
-//! The identity of a process: `user[:group]` looked up in the image's own /etc/passwd and /etc/group.
+//! The identity of a process: `user[:group]` looked up in the image's own /etc/passwd and
+//! /etc/group.
 
 use crate::error::{EngineError, Result};
 
-/// Largest number of a user or a group, as docker has it. The very largest ones mean "unchanged" to the kernel.
+/// Largest number of a user or a group, as docker has it. The very largest ones mean "unchanged" to
+/// the kernel.
 const ID_MAX: u32 = i32::MAX as u32;
 
 /// The two files as they are in the image; empty when missing.

@@ -1,4 +1,5 @@
-//! `userns-remap`: the subordinate ids of a user, and a user namespace with them for each container.
+//! `userns-remap`: the subordinate ids of a user, and a user namespace with them for each
+//! container.
 
 use crate::config::HostConfig;
 use crate::error::{EngineError, Result, chain};
@@ -71,7 +72,8 @@ fn reserve_default(table: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Gives a remapped container a network namespace in which its capabilities count, in place of the new one at `path`.
+/// Gives a remapped container a network namespace in which its capabilities count, in place of the
+/// new one at `path`.
 pub(crate) async fn own_network(host: &HostConfig, path: &Path) -> Result<()> {
     let Some(map) = host.id_map.clone() else { return Ok(()) };
     let failed = EngineError::disk("create a user namespace for", path.to_owned());
@@ -84,11 +86,13 @@ pub(crate) async fn own_network(host: &HostConfig, path: &Path) -> Result<()> {
 
 /// A new network namespace that belongs to a new user namespace with these ids. Blocks.
 ///
-/// A process with threads can't create a user namespace, so a child does, and only waits to be killed.
+/// A process with threads can't create a user namespace, so a child does, and only waits to be
+/// killed.
 fn owned_network(map: &IdMap) -> io::Result<File> {
     let flags = libc::c_long::from(libc::CLONE_NEWUSER | libc::CLONE_NEWNET | libc::SIGCHLD);
     let daemon = Pid::this();
-    // SAFETY: without a stack this is a fork. The child makes only plain system calls, and never returns.
+    // SAFETY: without a stack this is a fork. The child makes only plain system calls, and never
+    // returns.
     let pid = Errno::result(unsafe {
         libc::syscall(libc::SYS_clone, flags, 0usize, 0usize, 0usize, 0usize)
     })?;

@@ -1,6 +1,7 @@
 //! Makes, finds, mounts and removes the volumes of any driver.
 //!
-//! A plugin's volume has an ordinary record here. While it is in use, the plugin's mount is bound to its directory.
+//! A plugin's volume has an ordinary record here. While it is in use, the plugin's mount is bound
+//! to its directory.
 
 use super::mounts::{VolumeRequest, check_volume_name};
 use super::plugins::Plugins;
@@ -25,7 +26,8 @@ pub(crate) struct Drivers {
 }
 
 impl Drivers {
-    /// Makes a volume unless it exists. A name without a driver means a plugin's volume, if one has it.
+    /// Makes a volume unless it exists. A name without a driver means a plugin's volume, if one has
+    /// it.
     pub(crate) async fn ensure(
         &self,
         By(mut wanted, author): By<EnsureVolume>,
@@ -75,11 +77,13 @@ impl Drivers {
         volumes.dedup_by(|later, first| later.name == first.name);
     }
 
-    /// Removes an unused volume. With `force`, the record of a plugin that fails or is gone is removed all the same.
+    /// Removes an unused volume. With `force`, the record of a plugin that fails or is gone is
+    /// removed all the same.
     pub(crate) async fn remove(&self, name: &str, force: bool, author: Author) -> Result<()> {
         let volume = self.find(name).await?;
         let is_plugins = !is_local_driver(&volume.driver);
-        // The actor refuses a volume that is in use. If one is taken into use meanwhile, its plugin refuses.
+        // The actor refuses a volume that is in use. If one is taken into use meanwhile, its plugin
+        // refuses.
         if is_plugins && volume.used_by.is_empty() {
             let removal = async { self.plugins.find(&volume.driver).await?.remove(name).await };
             removal.await.or_else(|err| if force { Ok(()) } else { Err(err) })?;
@@ -115,7 +119,8 @@ impl Drivers {
         .await
     }
 
-    /// Tells the plugin that the volume at `path` is no longer in use. Any other path needs nothing.
+    /// Tells the plugin that the volume at `path` is no longer in use. Any other path needs
+    /// nothing.
     pub(crate) async fn release(&self, path: &Path) -> Result<()> {
         let note = path.with_file_name(MOUNT_ID_FILE);
         let name = path.parent().and_then(Path::file_name).and_then(|it| it.to_str());

@@ -1,4 +1,5 @@
-//! Copies a volume's initial content from an image: all or nothing, even if other containers start concurrently.
+//! Copies a volume's initial content from an image: all or nothing, even if other containers start
+//! concurrently.
 
 use crate::disk;
 use crate::error::{EngineError, Result};
@@ -13,11 +14,12 @@ use std::path::Path;
 
 /// Content on its way; worth nothing before it has its next name.
 const FILLING: &str = ".filling";
-/// Content that is whole and on the disk. It moves into the volume, after a crash at the next opportunity.
+/// Content that is whole and on the disk. It moves into the volume, after a crash at the next
+/// opportunity.
 const FILLED: &str = ".filled";
 
-/// Fills what `point` mounts, if that is an empty directory. A device or a subpath is filled in place: nothing can be
-/// renamed into the one, and containers control the way to the other.
+/// Fills what `point` mounts, if that is an empty directory. A device or a subpath is filled in
+/// place: nothing can be renamed into the one, and containers control the way to the other.
 pub(crate) fn fill_mount(
     point: &MountPoint,
     copy: impl FnOnce(&Path) -> Result<bool>,
@@ -44,8 +46,9 @@ fn lock(volume: &Path) -> Result<Flock<File>> {
         .map_err(|(_, errno)| EngineError::disk("lock", volume)(errno.into()))
 }
 
-/// Lets `copy` write the first content of the volume whose data directory is `data`, if that is empty. `copy` returns
-/// whether there was anything to copy. Blocks, including while another caller fills the same volume.
+/// Lets `copy` write the first content of the volume whose data directory is `data`, if that is
+/// empty. `copy` returns whether there was anything to copy. Blocks, including while another caller
+/// fills the same volume.
 fn fill(data: &Path, copy: impl FnOnce(&Path) -> Result<bool>) -> Result<()> {
     let volume = data.parent().unwrap_or(data);
     let lock = lock(volume)?;
@@ -67,7 +70,8 @@ fn fill(data: &Path, copy: impl FnOnce(&Path) -> Result<bool>) -> Result<()> {
     finish(volume)
 }
 
-/// Finishes a fill that a crash interrupted: complete content is moved in, partial content is removed.
+/// Finishes a fill that a crash interrupted: complete content is moved in, partial content is
+/// removed.
 pub(crate) fn finish(volume: &Path) -> Result<()> {
     disk::remove_dir_all(&volume.join(FILLING))?;
     let filled = volume.join(FILLED);
@@ -78,7 +82,8 @@ pub(crate) fn finish(volume: &Path) -> Result<()> {
     let data = volume.join("_data");
     let moved = move_entries(&filled, &data);
     moved.map_err(EngineError::disk("move the image's content to", &data))?;
-    // Content that was copied must never be copied again, over what the volume's users have written since.
+    // Content that was copied must never be copied again, over what the volume's users have written
+    // since.
     let spent = volume.join(FILLING);
     fs::rename(&filled, &spent).map_err(EngineError::disk("rename", &filled))?;
     disk::sync_dir(volume)?;

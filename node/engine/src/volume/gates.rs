@@ -1,7 +1,7 @@
 //! Which containers run on each volume, and which may start on it.
 //!
-//! A start first notes its run and then reads the volume's marks. Closing first writes the mark and then reads the runs.
-//! So at least one of the two sees the other.
+//! A start first notes its run and then reads the volume's marks. Closing first writes the mark and
+//! then reads the runs. So at least one of the two sees the other.
 
 use super::marks::Mark;
 use crate::config::owner::Owner;
@@ -138,7 +138,8 @@ impl Gates {
         }
     }
 
-    /// Waits for its turn first: there is one freeze at a time, because a container may have other volumes too.
+    /// Waits for its turn first: there is one freeze at a time, because a container may have other
+    /// volumes too.
     pub(crate) async fn hold_starts(&self, names: &[&str]) -> HeldStarts<'_> {
         let mut changes = self.frozen.subscribe();
         let take = |frozen: &mut Option<Vec<String>>| {
@@ -200,8 +201,8 @@ impl Gates {
         Ok(())
     }
 
-    /// Refuses a container that would be the second writer of a volume with one. A start notes its run first, so of two at
-    /// the same time at least one sees the other.
+    /// Refuses a container that would be the second writer of a volume with one. A start notes its
+    /// run first, so of two at the same time at least one sees the other.
     pub(crate) fn check_writers(&self, id: ContainerId, points: &[MountPoint]) -> Result<()> {
         for MountPoint { name, .. } in volumes(points).filter(|point| point.writable) {
             if let Some(pid) = self.runs.borrow().values().find_map(|run| run.stray_on(name)) {
@@ -231,7 +232,8 @@ impl Gates {
         Mark::Closed.set(&volume, gate == Gate::Closed)
     }
 
-    /// Lets containers start on a volume until the next reboot, and after it only once this is called again. Blocks.
+    /// Lets containers start on a volume until the next reboot, and after it only once this is
+    /// called again. Blocks.
     pub(crate) fn confirm(&self, name: &str) -> Result<()> {
         disk::create_dir_all(&self.confirmed, 0o700)?;
         let path = self.confirmed.join(name);

@@ -1,7 +1,7 @@
 //! What the cluster has noted on a volume's data.
 //!
-//! Each mark is an empty file beside the volume's record. It follows the data through every rename, and it takes no
-//! block, so a volume can still be moved off a full disk.
+//! Each mark is an empty file beside the volume's record. It follows the data through every rename,
+//! and it takes no block, so a volume can still be moved off a full disk.
 
 use crate::disk;
 use crate::error::{EngineError, Result};
@@ -12,7 +12,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use tokio::sync::watch;
 
-/// Says whose data this is: that of one epoch of a volume of the cluster. No two volumes of a node have the same.
+/// Says whose data this is: that of one epoch of a volume of the cluster. No two volumes of a node
+/// have the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     pub volume_id: VolumeId,
@@ -39,7 +40,8 @@ pub(crate) enum Mark {
     Closed,
     /// Only fenced containers may write to it.
     Fenced,
-    /// It has or had standby copies, so another node may have taken its place while this machine was off.
+    /// It has or had standby copies, so another node may have taken its place while this machine
+    /// was off.
     Copied,
     /// Only one container at a time may write to it.
     OneWriter,

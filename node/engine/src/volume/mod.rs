@@ -126,7 +126,8 @@ impl VolumeDir {
     pub(crate) fn create(&self, record: &VolumeRecord) -> Result<()> {
         self.announce(&record.name);
         self.create_at(&record.name, record, |home| {
-            // With a device or a plugin, the directory is only a mount point. An anonymous volume has no backups.
+            // With a device or a plugin, the directory is only a mount point. An anonymous volume
+            // has no backups.
             if record.anonymous || record.plugin.is_some() || record.options.contains_key("device")
             {
                 return disk::create_dir_all(&home.join("_data"), 0o755);
@@ -213,10 +214,11 @@ impl VolumeDir {
     }
 }
 
-/// The record of the volume in `home`. One that is gone is made anew if the data is there, without labels and options.
+/// The record of the volume in `home`. One that is gone is made anew if the data is there, without
+/// labels and options.
 ///
-/// An empty or mounted directory may be the mount point of a device or a plugin. As a plain volume it would let a database
-/// start without its data, so it gets no record.
+/// An empty or mounted directory may be the mount point of a device or a plugin. As a plain volume
+/// it would let a database start without its data, so it gets no record.
 fn read_or_rebuild(home: &Path) -> Result<Option<VolumeRecord>> {
     let path = home.join(RECORD_FILE);
     let found = disk::read_record_or_spare(&path)?;
@@ -244,7 +246,8 @@ fn is_leftover(entry: &fs::DirEntry) -> bool {
     entry.file_name().as_encoded_bytes().starts_with(b".")
 }
 
-/// A file that can't be deleted, such as an immutable one, must stop neither the daemon nor other removals.
+/// A file that can't be deleted, such as an immutable one, must stop neither the daemon nor other
+/// removals.
 fn discard(leftover: &Path) {
     if let Err(err) = btrfs::remove(leftover) {
         tracing::error!(

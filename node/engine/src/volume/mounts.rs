@@ -34,8 +34,9 @@ pub(crate) struct MountRequest {
     pub(crate) volume: VolumeRequest,
 }
 
-/// The mounts of a merged configuration, parents before children. The user's own win over the `inherited` ones, which
-/// win over anonymous volumes. Two of the user's own on one target are refused.
+/// The mounts of a merged configuration, parents before children. The user's own win over the
+/// `inherited` ones, which win over anonymous volumes. Two of the user's own on one target are
+/// refused.
 pub(crate) fn requests(
     config: &ContainerConfig,
     inherited: Vec<MountPoint>,
@@ -73,8 +74,8 @@ pub(crate) fn requests(
     Ok(found.into_values().collect())
 }
 
-/// Gives a bind of Docker's socket the daemon's own, if the machine has no such file. A directory of that name is left
-/// over from a bind whose source was created.
+/// Gives a bind of Docker's socket the daemon's own, if the machine has no such file. A directory
+/// of that name is left over from a bind whose source was created.
 pub(crate) fn redirect_docker_socket(point: &mut MountPoint, own: &Path) {
     let source = Path::new(&point.source);
     let is_socket = DOCKER_SOCKETS.iter().any(|it| source == Path::new(it));
@@ -88,7 +89,8 @@ pub(crate) fn overlaps(point: &MountPoint, data_root: &Path) -> bool {
     data_root.starts_with(&point.source) || Path::new(&point.source).starts_with(data_root)
 }
 
-/// A private copy of the engine's mounts would keep their devices busy for as long as the container runs.
+/// A private copy of the engine's mounts would keep their devices busy for as long as the container
+/// runs.
 fn settle_propagation(point: &mut MountPoint, data_root: &Path) -> Result<()> {
     match (point.propagation.as_str(), overlaps(point, data_root)) {
         ("", false) => "rprivate".clone_into(&mut point.propagation),

@@ -48,7 +48,8 @@ pub(crate) struct Plugins {
 /// The handshake with a plugin.
 #[derive(Debug)]
 struct Greeting {
-    /// The inode of the plugin's file and the time of its last change. A plugin that starts again makes a new socket.
+    /// The inode of the plugin's file and the time of its last change. A plugin that starts again
+    /// makes a new socket.
     file: (u64, i64, i64),
     is_running: bool,
     /// `None` until it has answered, and `Some(None)` if it is a plugin of another kind.
@@ -153,7 +154,8 @@ impl Plugins {
         Err(EngineError::PluginAbsent { kind: ErrorKind::Unavailable, message })
     }
 
-    /// The volume plugins that have answered, by name. It never waits: a new plugin shows in a later call.
+    /// The volume plugins that have answered, by name. It never waits: a new plugin shows in a
+    /// later call.
     pub(crate) fn known(&self) -> Vec<VolumePlugin> {
         let found = self.scan();
         let mut greetings = self.greetings();
@@ -171,14 +173,15 @@ impl Plugins {
         greetings.values().filter_map(|it| it.plugin.clone().flatten()).collect()
     }
 
-    /// The names of each plugin's volumes. For a plugin that does not answer soon, they are those of its last answer.
+    /// The names of each plugin's volumes. For a plugin that does not answer soon, they are those
+    /// of its last answer.
     pub(crate) async fn list(&self) -> Vec<(String, BTreeSet<String>)> {
         let list = async |plugin: Plugin| (plugin.name.clone(), self.names(&plugin).await);
         join_all(self.scan().into_iter().map(list)).await
     }
 
-    /// The name of a plugin that has this volume. One that is silent still counts if it has listed the volume before,
-    /// or else an empty local volume would take the name.
+    /// The name of a plugin that has this volume. One that is silent still counts if it has listed
+    /// the volume before, or else an empty local volume would take the name.
     pub(crate) async fn owner(&self, volume: &str) -> Option<String> {
         let has = async |plugin: Plugin| {
             let question = Question { name: Some(volume), ..Question::default() };
@@ -211,7 +214,8 @@ impl Plugins {
         }
     }
 
-    /// Finds `NAME.sock`, `NAME.spec` and `NAME.json`, also in a directory `NAME`. The first of a name counts.
+    /// Finds `NAME.sock`, `NAME.spec` and `NAME.json`, also in a directory `NAME`. The first of a
+    /// name counts.
     fn scan(&self) -> Vec<Plugin> {
         let entries = |dir: &str| std::fs::read_dir(dir).into_iter().flatten().flatten();
         let mut found = BTreeMap::new();
@@ -252,7 +256,8 @@ impl Plugin {
     pub(crate) async fn remove(&self, volume: &str) -> Result<()> {
         let question = Question { name: Some(volume), ..Question::default() };
         let Err(refusal) = self.order("Remove", question).await else { return Ok(()) };
-        // The protocol has no code for a volume that is gone already, as after its removal on another node.
+        // The protocol has no code for a volume that is gone already, as after its removal on
+        // another node.
         let listed = self.order("List", Question::default()).await?.volumes;
         if listed.iter().flatten().any(|it| it.name == volume) { Err(refusal) } else { Ok(()) }
     }
@@ -369,11 +374,13 @@ async fn exchange(
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await?.to_bytes();
         read_answer(status, String::from_utf8_lossy(&body).trim())
     };
-    // The connection ends when the sender is dropped. If it breaks earlier, the answer has the error.
+    // The connection ends when the sender is dropped. If it breaks earlier, the answer has the
+    // error.
     tokio::join!(answer, connection).0
 }
 
-/// The answer with this status and body. The reason of a failure is its `Err`, or else the body itself.
+/// The answer with this status and body. The reason of a failure is its `Err`, or else the body
+/// itself.
 fn read_answer(status: http::StatusCode, body: &str) -> Result<Answer, Failure> {
     let answer = decode::<Answer>(body);
     if status.is_success() {
@@ -387,8 +394,9 @@ fn read_answer(status: http::StatusCode, body: &str) -> Result<Answer, Failure> 
     Ok(Answer { err: Some(reason), ..Answer::default() })
 }
 
-/// Reads JSON as Go's decoder does, with which plugins are tested: only the first value counts, the case of a key does
-/// not matter, and `null` is the same as nothing. The fields of `T` have names in lower case.
+/// Reads JSON as Go's decoder does, with which plugins are tested: only the first value counts, the
+/// case of a key does not matter, and `null` is the same as nothing. The fields of `T` have names
+/// in lower case.
 fn decode<T: DeserializeOwned + Default>(text: &str) -> serde_json::Result<T> {
     let first = serde_json::Deserializer::from_str(text).into_iter::<Value>().next();
     match first.transpose()?.and_then(normalized) {

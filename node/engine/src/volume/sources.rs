@@ -1,7 +1,8 @@
-//! Sources of mounts that the engine mounts on the host: volumes with a device, images, shareable `/dev/shm`.
+//! Sources of mounts that the engine mounts on the host: volumes with a device, images, shareable
+//! `/dev/shm`.
 //!
-//! Each is mounted for its first user and unmounted after its last. Nothing about that is on disk: the kernel knows what
-//! is mounted, and a new engine counts the running containers again.
+//! Each is mounted for its first user and unmounted after its last. Nothing about that is on disk:
+//! the kernel knows what is mounted, and a new engine counts the running containers again.
 
 use crate::config::{HostConfig, IpcSharing};
 use crate::disk::{self, blocking};
@@ -34,7 +35,8 @@ pub(crate) struct Sources {
 
 #[derive(Default)]
 struct Book {
-    /// The users of each mount point. Its lock is held while it is mounted, so a slow server delays only its users.
+    /// The users of each mount point. Its lock is held while it is mounted, so a slow server delays
+    /// only its users.
     users: BTreeMap<PathBuf, Arc<tokio::sync::Mutex<usize>>>,
     runs: BTreeMap<ContainerId, (Held, Arc<Vec<MountPoint>>)>,
     images: BTreeMap<ContainerId, Vec<ImageLease>>,
@@ -97,7 +99,8 @@ impl Sources {
         drop(leases);
     }
 
-    /// Mounts what a run needs, until [`Self::end_run`]. Also takes over the run of an earlier engine.
+    /// Mounts what a run needs, until [`Self::end_run`]. Also takes over the run of an earlier
+    /// engine.
     pub(crate) async fn begin_run(
         &self,
         id: ContainerId,
@@ -132,7 +135,8 @@ impl Sources {
         }
     }
 
-    /// Runs blocking `work` while the sources of `points` are mounted. The caller must not be cancelled.
+    /// Runs blocking `work` while the sources of `points` are mounted. The caller must not be
+    /// cancelled.
     pub(crate) async fn during<T: Send + 'static>(
         &self,
         points: &[MountPoint],
@@ -152,7 +156,8 @@ impl Sources {
         let own = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let mut paths: Vec<_> = own.map(|entry| entry.path()).chain(devices).collect();
         paths.retain(|path| !self.book().users.contains_key(path));
-        // The engine's start must not wait for a plugin. It learns of the unmount before the volume's next mount.
+        // The engine's start must not wait for a plugin. It learns of the unmount before the
+        // volume's next mount.
         for path in paths {
             self.unmount(path).await;
         }
@@ -245,7 +250,8 @@ impl Sources {
     }
 }
 
-/// Mounts the btrfs images that the engine's start has failed to mount. They stay mounted until they are removed.
+/// Mounts the btrfs images that the engine's start has failed to mount. They stay mounted until
+/// they are removed.
 async fn mount_images(points: &[MountPoint]) -> Result<()> {
     for point in points.iter().filter(|point| point.kind == MountPointKind::Volume) {
         let data = Path::new(&point.source);

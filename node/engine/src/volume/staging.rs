@@ -1,7 +1,7 @@
 //! Stages data beside the volumes, and puts it in the place of one.
 //!
-//! A staged volume is a whole volume directory in `.staged`, so one rename activates it. Nothing here deletes a volume:
-//! the one that is in the way gets another name.
+//! A staged volume is a whole volume directory in `.staged`, so one rename activates it. Nothing
+//! here deletes a volume: the one that is in the way gets another name.
 
 use super::actor::VolumeActor;
 use super::marks::{Mark, Stamp};
@@ -82,8 +82,8 @@ impl VolumeDir {
         self.data(name).canonicalize().unwrap_or_else(|_| self.data(name))
     }
 
-    /// Whether only a removal by name may delete the volume. Data with a stamp that no leader has confirmed may be newer
-    /// than all that the cluster knows.
+    /// Whether only a removal by name may delete the volume. Data with a stamp that no leader has
+    /// confirmed may be newer than all that the cluster knows.
     pub(crate) fn is_precious(&self, name: &str) -> Result<bool> {
         let has = |mark: Mark| mark.is_on(&self.path(name));
         let is_unknown = Stamp::read(&self.path(name))?
@@ -218,8 +218,8 @@ impl VolumeDir {
         disk::sync_dir(&self.0)
     }
 
-    /// A cluster that was restored from a backup counts some epochs a second time. The data from the first time must
-    /// never be discarded in the place of the new one.
+    /// A cluster that was restored from a backup counts some epochs a second time. The data from
+    /// the first time must never be discarded in the place of the new one.
     fn free_stamp(&self, stamp: Stamp) -> Result<()> {
         while let Some(other) = self.find_aside(stamp)? {
             Stamp::write(&self.path(&other), None)?;
@@ -227,7 +227,8 @@ impl VolumeDir {
         Ok(())
     }
 
-    /// Renames a volume that is closed and has no runs. Its record keeps the old name, which [`Self::load`] ignores.
+    /// Renames a volume that is closed and has no runs. Its record keeps the old name, which
+    /// [`Self::load`] ignores.
     pub(crate) fn set_aside(
         &self,
         records: &mut Records,
@@ -251,7 +252,8 @@ impl VolumeDir {
         Ok(aside)
     }
 
-    /// Turns a sealed staged volume into one that is set aside, and leaves the volume of its name alone.
+    /// Turns a sealed staged volume into one that is set aside, and leaves the volume of its name
+    /// alone.
     pub(crate) fn set_staged_aside(
         &self,
         records: &mut Records,

@@ -352,7 +352,8 @@ fn published_port() {
     block_on(async {
         let site = Site::new();
         let engine = site.engine_with_image().await;
-        // This server goes on listening, also if a connection that the client has given up never ends.
+        // This server goes on listening, also if a connection that the client has given up never
+        // ends.
         let mut config = shell("exec nc -ll -p 80 -e echo hello");
         config.host.port_bindings.insert("80".parse().unwrap(), vec![PortBinding::default()]);
         let id = engine.create(None, config).await.unwrap().id.to_string();

@@ -1,7 +1,8 @@
-//! The engine on the real kernel with the real runtime. Needs root; the binary of these tests is its own shim.
+//! The engine on the real kernel with the real runtime. Needs root; the binary of these tests is
+//! its own shim.
 //!
-//! Each run has a network namespace of its own. Each engine has its own data root, run root, cgroup parent, instance tag
-//! and bridge subnet, and removes what it has made.
+//! Each run has a network namespace of its own. Each engine has its own data root, run root, cgroup
+//! parent, instance tag and bridge subnet, and removes what it has made.
 
 #![expect(clippy::unwrap_used, reason = "a test ends at what it did not expect")]
 
@@ -18,7 +19,8 @@ mod support;
 
 use std::process::ExitCode;
 
-/// The harness is our own, so that the same binary can be the shim: a shim must be single-threaded from its start.
+/// The harness is our own, so that the same binary can be the shim: a shim must be single-threaded
+/// from its start.
 fn main() -> ExitCode {
     if let Some(code) = shared::as_shim() {
         return code;

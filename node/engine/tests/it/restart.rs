@@ -235,7 +235,8 @@ fn killed_engine() {
     });
 }
 
-/// Starts an engine in a process of its own, which plays `role`, and waits until that says that it is ready.
+/// Starts an engine in a process of its own, which plays `role`, and waits until that says that it
+/// is ready.
 pub(crate) async fn wait_for_engine(site: &Site, role: &str) -> Child {
     let lock = site.path().join("data/images/lock");
     eventually("the image store is let go", || {

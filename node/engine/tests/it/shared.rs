@@ -1,5 +1,5 @@
-//! Shared by the engine, agent and API tests: the shim, the image, and the sweep after a test. Each of them
-//! includes this file.
+//! Shared by the engine, agent and API tests: the shim, the image, and the sweep after a test. Each
+//! of them includes this file.
 
 use shoal_engine::EngineOptions;
 use shoal_overlay_net::InstanceTag;
@@ -22,8 +22,9 @@ pub(crate) fn as_shim() -> Option<ExitCode> {
     })
 }
 
-/// Gives this program a network of its own, so that no link, route or rule of another test meets its engines. Call it
-/// before any thread is started. A user who is not root can only list the tests, and needs none.
+/// Gives this program a network of its own, so that no link, route or rule of another test meets
+/// its engines. Call it before any thread is started. A user who is not root can only list the
+/// tests, and needs none.
 pub(crate) fn leave_machines_network() {
     if nix::unistd::geteuid().is_root() {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
@@ -42,7 +43,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
         .block_on(future)
 }
 
-/// The settings of an engine whose data, sockets and control groups are its own, with its bridge at `bridge_address`.
+/// The settings of an engine whose data, sockets and control groups are its own, with its bridge at
+/// `bridge_address`.
 pub(crate) fn options(dir: &Path, bridge_address: &str) -> EngineOptions {
     let exe = std::env::current_exe().unwrap();
     let mut options = EngineOptions::new(dir.join("data"), dir.join("run"), exe);
@@ -78,7 +80,8 @@ pub(crate) fn busybox_tar(files: &[(&str, &[u8])]) -> Vec<u8> {
     builder.into_inner().unwrap()
 }
 
-/// Removes the leftovers of an engine test, even one that failed: processes, namespaces, links, rules, control groups.
+/// Removes the leftovers of an engine test, even one that failed: processes, namespaces, links,
+/// rules, control groups.
 pub(crate) struct Leftovers(pub(crate) EngineOptions);
 
 impl Drop for Leftovers {

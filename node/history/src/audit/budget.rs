@@ -1,7 +1,8 @@
 //! Decides which records are a flood, and counts those.
 //!
-//! Each source has a leaky bucket: a user for each kind of action, a user's refusals, and a stranger's address. What
-//! overflows it stays out of the journal that the source shares with others, which gets a summary now and then.
+//! Each source has a leaky bucket: a user for each kind of action, a user's refusals, and a
+//! stranger's address. What overflows it stays out of the journal that the source shares with
+//! others, which gets a summary now and then.
 
 use super::record::{NO_CREDENTIAL, Record};
 use shoal_model::Timestamp;
@@ -12,7 +13,8 @@ use std::time::Duration;
 
 /// A larger record counts as several.
 const RECORD_BYTES: usize = 512;
-/// The strangers' addresses that have a bucket of their own. All others share one for each reason, of which there are few.
+/// The strangers' addresses that have a bucket of their own. All others share one for each reason,
+/// of which there are few.
 const STRANGERS_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,12 +51,14 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Whether `record`, which takes `bytes`, goes into its journal. Otherwise it is counted. `now` never goes back.
+    /// Whether `record`, which takes `bytes`, goes into its journal. Otherwise it is counted. `now`
+    /// never goes back.
     pub(super) fn admits(&mut self, record: &Record, bytes: usize, now: Timestamp) -> bool {
         let (buckets, source) = match record.journal() {
             AuditJournal::Strangers => {
                 let own = BudgetKey::Stranger(record.address.map(network), record.reason.clone());
-                // Scanners come from many addresses, and must not take the buckets of those who try to get in.
+                // Scanners come from many addresses, and must not take the buckets of those who try
+                // to get in.
                 let has_room = self.strangers.len() < STRANGERS_MAX
                     && record.reason.as_deref() != Some(NO_CREDENTIAL);
                 let is_own = has_room || self.strangers.contains_key(&own);
@@ -83,7 +87,8 @@ impl Budget {
         is_admitted
     }
 
-    /// Takes the summaries of all that has overflowed, and forgets the sources whose buckets are empty.
+    /// Takes the summaries of all that has overflowed, and forgets the sources whose buckets are
+    /// empty.
     pub(super) fn summaries(&mut self, now: Timestamp) -> Vec<Record> {
         let mut summaries = Vec::new();
         for buckets in [&mut self.users, &mut self.strangers] {

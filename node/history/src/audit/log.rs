@@ -26,14 +26,17 @@ use tokio::time::timeout;
 const DIRECTORY: &str = "audit";
 /// Messages that wait for the disk. More are counted as lost.
 const QUEUE_MESSAGES_MAX: usize = 16_384;
-/// So many of them may be beginnings, and so many refusals. A flood of either leaves the rest of the queue to others.
+/// So many of them may be beginnings, and so many refusals. A flood of either leaves the rest of
+/// the queue to others.
 const ROOM_MESSAGES: usize = 1_024;
-/// How long a request waits for room. A disk that hangs must not keep anybody from repairing the cluster.
+/// How long a request waits for room. A disk that hangs must not keep anybody from repairing the
+/// cluster.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a reader waits for the writer.
 const WRITER_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// A node's audit log. It is cheap to clone, and has neither a thread nor a file before its first record.
+/// A node's audit log. It is cheap to clone, and has neither a thread nor a file before its first
+/// record.
 #[derive(Debug, Clone)]
 pub struct AuditLog(Arc<Inner>);
 
@@ -85,7 +88,8 @@ pub struct LogState {
 }
 
 impl AuditLog {
-    /// The log below `data_root`. If there is one, it gets the records of the requests that the last daemon has left open.
+    /// The log below `data_root`. If there is one, it gets the records of the requests that the
+    /// last daemon has left open.
     pub fn open(data_root: &Path) -> Self {
         let log = Self(Arc::new(Inner {
             shared: Arc::new(Shared { directory: data_root.join(DIRECTORY), ..Shared::default() }),
@@ -150,7 +154,8 @@ impl AuditLog {
         drop(self.written(true).await);
     }
 
-    /// Answers a query. One that does not continue another also gets the summaries that are not due yet.
+    /// Answers a query. One that does not continue another also gets the summaries that are not due
+    /// yet.
     ///
     /// # Errors
     /// The disk hangs, or can't be read.

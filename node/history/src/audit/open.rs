@@ -1,6 +1,8 @@
-//! The requests that have begun and not ended, in memory and in a file, so that the next daemon can tell of them.
+//! The requests that have begun and not ended, in memory and in a file, so that the next daemon can
+//! tell of them.
 //!
-//! Most requests end at once. Noting them here, and not in a journal, lets each of those have a single record.
+//! Most requests end at once. Noting them here, and not in a journal, lets each of those have a
+//! single record.
 
 use super::record::{Record, line};
 use std::collections::BTreeMap;
@@ -14,7 +16,8 @@ const FILE_NAME: &str = "open.jsonl";
 /// The file is written anew once it has so many more lines than there are open requests.
 const SPARE_LINES_MAX: usize = 1_024;
 
-/// Each line of the file is a request's number with its newest record, or with `null` once it has ended.
+/// Each line of the file is a request's number with its newest record, or with `null` once it has
+/// ended.
 pub(super) struct OpenRequests {
     directory: PathBuf,
     /// Each with the time at which it began.

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 /// The most records of a [`Page`].
 pub const PAGE_RECORDS_MAX: usize = 500;
-/// The most records that are looked at for one page, so that a rare filter does not take long between two answers.
+/// The most records that are looked at for one page, so that a rare filter does not take long
+/// between two answers.
 const PAGE_LINES_MAX: usize = 10_000;
 
 /// Which records are wanted. [`shoal_wire::v1::audit::AuditQuery`] explains the filters.
@@ -75,7 +76,8 @@ impl Query {
     }
 }
 
-/// One page. Records after `newest` are left out, because another journal may still get an earlier one.
+/// One page. Records after `newest` are left out, because another journal may still get an earlier
+/// one.
 pub(super) fn page(directory: &Path, query: &Query, newest: Timestamp) -> io::Result<Page> {
     let mut page = Page { newest, ..Page::default() };
     let serials = query.serials(newest);
@@ -103,7 +105,8 @@ pub(super) fn page(directory: &Path, query: &Query, newest: Timestamp) -> io::Re
     Ok(page)
 }
 
-/// The lines of one journal, of which one file is in memory. In both lists the next item is the last.
+/// The lines of one journal, of which one file is in memory. In both lists the next item is the
+/// last.
 struct Reader {
     segments: Vec<PathBuf>,
     lines: Vec<(Timestamp, String)>,

@@ -19,11 +19,12 @@ pub(super) const JOURNALS: [(AuditJournal, u64); 4] = [
     (AuditJournal::Strangers, 16 << 20),
 ];
 
-/// One line of a journal. [`AuditRecord`] explains the fields. Later versions read these lines, so a field that is added needs
-/// a default.
+/// One line of a journal. [`AuditRecord`] explains the fields. Later versions read these lines, so
+/// a field that is added needs a default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Grows with each record of a node, and is never before `time`. It is first, so that a reader need not parse the rest.
+    /// Grows with each record of a node, and is never before `time`. It is first, so that a reader
+    /// need not parse the rest.
     pub serial: Timestamp,
     pub time: Timestamp,
     pub kind: AuditKind,

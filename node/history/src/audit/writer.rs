@@ -16,7 +16,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
-/// How often the files are synced. A request that is older than this gets a record of its beginning.
+/// How often the files are synced. A request that is older than this gets a record of its
+/// beginning.
 const PERIOD: Duration = Duration::from_secs(1);
 const SUMMARY_PERIOD: Duration = Duration::from_mins(5);
 /// Records of actions that wait in memory while the disk takes none.

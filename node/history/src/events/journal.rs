@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
 
-/// The lane of the events within their quota, and that of the others. The first has room for a day, apart from the
-/// file that is being dropped and the unused ends of files.
+/// The lane of the events within their quota, and that of the others. The first has room for a day,
+/// apart from the file that is being dropped and the unused ends of files.
 const LANES: [(&str, u64); 2] =
     [("events", DAY_BYTES_MAX + 4 * SEGMENT_BYTES_MAX), ("noisy-events", 16 << 20)];
 /// Events that wait for the disk. More are counted as lost.
@@ -28,7 +28,8 @@ const QUEUE_RECORDS_MAX: usize = 4_096;
 const FOLLOWER_RECORDS_MAX: usize = 256;
 /// How long a reader waits for the writer.
 const WRITER_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How far the time of an event, by the leader's clock, may be ahead of the time at which it was written.
+/// How far the time of an event, by the leader's clock, may be ahead of the time at which it was
+/// written.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(600);
 
 /// The answer to a [`Query`]. An error is its last item.
@@ -116,7 +117,8 @@ impl Journal {
             });
             let serial = |it: &Result<Record, _>| it.as_ref().map_or(Timestamp(0), |it| it.serial);
             let past = by_time(lanes.into(), serial);
-            // Records that were written after the subscription began arrive through it, so they are left out here.
+            // Records that were written after the subscription began arrive through it, so they are
+            // left out here.
             let past = past.try_filter(move |record| future::ready(record.serial <= newest));
             let new = stream::unfold(query.follow.then_some(followed), |followed| async {
                 let mut followed = followed?;
@@ -179,10 +181,12 @@ fn read_segment(segment: &Path, query: &Query) -> io::Result<Vec<Record>> {
     if written.is_ok_and(|written| Some(written.plus(CLOCK_SKEW_MAX)) < query.since) {
         return Ok(Vec::new());
     }
-    // Searching is much cheaper than parsing. JSON escapes nothing in the name of a service or a stack.
+    // Searching is much cheaper than parsing. JSON escapes nothing in the name of a service or a
+    // stack.
     let name = query.service.as_deref().or(query.stack.as_deref()).unwrap_or_default();
     lane::read(segment, |serial, line| {
-        // The file's time says nothing about its serials, which are ahead of a clock that was set back.
+        // The file's time says nothing about its serials, which are ahead of a clock that was set
+        // back.
         if Some(serial) <= query.after || !line.contains(name) {
             return None;
         }

@@ -1,6 +1,7 @@
 //! The node's journal of events. See docs/reference/history.md.
 //!
-//! It never holds a program's arguments, an environment or an error's text, because those may quote a password.
+//! It never holds a program's arguments, an environment or an error's text, because those may quote
+//! a password.
 
 mod journal;
 mod node_events;

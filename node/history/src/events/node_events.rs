@@ -17,7 +17,8 @@ use std::time::SystemTime;
 
 type Events = BoxStream<'static, Result<Event, EngineError>>;
 
-/// All events of one node: the latest in memory, and the older ones in its journal. Clones share both.
+/// All events of one node: the latest in memory, and the older ones in its journal. Clones share
+/// both.
 #[derive(Debug, Clone)]
 pub struct NodeEvents {
     journal: Journal,
@@ -48,7 +49,8 @@ impl NodeEvents {
         &self.journal
     }
 
-    /// Shows an event of the cluster to the listeners, if Docker has such an event. It is not written to the journal.
+    /// Shows an event of the cluster to the listeners, if Docker has such an event. It is not
+    /// written to the journal.
     pub fn announce(&self, event: &Event) {
         if let Some(event) = as_dockers(event.clone()) {
             self.recent.lock().push(Arc::new(event));
@@ -60,7 +62,8 @@ impl NodeEvents {
         self.recent.lock().listeners()
     }
 
-    /// Docker's events that pass the filter: the past ones if it names a time, and then the new ones.
+    /// Docker's events that pass the filter: the past ones if it names a time, and then the new
+    /// ones.
     ///
     /// # Errors
     /// The filter has an unknown key.
@@ -73,8 +76,8 @@ impl NodeEvents {
         })
     }
 
-    /// As [`Self::listen`], for a caller who sees only some stacks. Only the journal knows the stack of an event, so they
-    /// all come from there. The caller applies the filter's keys.
+    /// As [`Self::listen`], for a caller who sees only some stacks. Only the journal knows the
+    /// stack of an event, so they all come from there. The caller applies the filter's keys.
     ///
     /// # Errors
     /// The journal does not answer.
@@ -107,8 +110,8 @@ impl NodeEvents {
         })
     }
 
-    /// The events that are no longer in memory. Docker has none of them at all, so a journal that can't be read does not
-    /// fail the request.
+    /// The events that are no longer in memory. Docker has none of them at all, so a journal that
+    /// can't be read does not fail the request.
     async fn older_than(&self, horizon: Timestamp, filter: EventFilter) -> Events {
         let EventFilter { since, until, filters } = filter;
         if since.is_none_or(|since| since >= horizon) {

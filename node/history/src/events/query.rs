@@ -1,4 +1,5 @@
-//! What a node is asked, and what it answers. Both travel as JSON, so a field that is added needs a default.
+//! What a node is asked, and what it answers. Both travel as JSON, so a field that is added needs a
+//! default.
 
 use super::record::Record;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,8 @@ pub struct Query {
     pub after: Option<Timestamp>,
     /// Of the past records, at least the newest so many, and at most twice that.
     pub tail: Option<usize>,
-    /// Go on with new records. The answer ends if its reader falls behind, who then asks again with `after`.
+    /// Go on with new records. The answer ends if its reader falls behind, who then asks again with
+    /// `after`.
     pub follow: bool,
     /// Docker's filters.
     pub filters: BTreeMap<String, Vec<String>>,
@@ -32,8 +34,8 @@ pub struct Query {
     pub node_id: Option<NodeId>,
     /// Leave out the scope `local`.
     pub swarm_only: bool,
-    /// Only the events of the scope `swarm` in the stacks that this caller sees. Those of the scope `local` are left out,
-    /// because their attributes are labels, which any image can set.
+    /// Only the events of the scope `swarm` in the stacks that this caller sees. Those of the scope
+    /// `local` are left out, because their attributes are labels, which any image can set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visible_to: Option<Access>,
     /// Only changes and trouble.
@@ -71,7 +73,8 @@ impl Query {
     }
 }
 
-/// Whether somebody who asks what happened last night wants to read of it. All else is routine, or follows from such an event.
+/// Whether somebody who asks what happened last night wants to read of it. All else is routine, or
+/// follows from such an event.
 fn is_important(event: &Event) -> bool {
     let action = event.action.as_str();
     match event.kind {
@@ -104,8 +107,8 @@ pub fn node_of(event: &Event) -> Option<NodeId> {
 }
 
 impl Frame {
-    /// Parses what another node has sent, and bounds it as this node's own records are. `None` for a frame that is too
-    /// large or malformed, or that only a newer version knows.
+    /// Parses what another node has sent, and bounds it as this node's own records are. `None` for
+    /// a frame that is too large or malformed, or that only a newer version knows.
     pub fn parse(text: &str) -> Option<Self> {
         if text.len() > FRAME_BYTES_MAX {
             return None;

@@ -1,8 +1,8 @@
-//! Decides which events are noise, that is, which ones keep repeating. Noise is kept in files of its own, so it never
-//! pushes other events out.
+//! Decides which events are noise, that is, which ones keep repeating. Noise is kept in files of
+//! its own, so it never pushes other events out.
 //!
-//! Each source of events has a leaky bucket, and so has the node as a whole. All events that are admitted within a day fit
-//! into [`DAY_BYTES_MAX`].
+//! Each source of events has a leaky bucket, and so has the node as a whole. All events that are
+//! admitted within a day fit into [`DAY_BYTES_MAX`].
 
 use shoal_model::Timestamp;
 use shoal_model::event::{Event, SERVICE_NAME_LABEL};
@@ -10,7 +10,8 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-/// The most bytes that are admitted within 24 hours: a full bucket, and what leaks from it in that time.
+/// The most bytes that are admitted within 24 hours: a full bucket, and what leaks from it in that
+/// time.
 pub(super) const DAY_BYTES_MAX: u64 = 30 << 20;
 /// The node's bucket holds a third of those, so it empties in half a day.
 const NODE_BUCKET_BYTES: u64 = DAY_BYTES_MAX / 3;
@@ -30,14 +31,15 @@ pub(super) struct Quota {
 }
 
 impl Quota {
-    /// Whether `event`, which takes `bytes`, belongs to the history that lasts. `now` never goes back.
+    /// Whether `event`, which takes `bytes`, belongs to the history that lasts. `now` never goes
+    /// back.
     pub(super) fn admits(&mut self, event: &Event, bytes: usize, now: Timestamp) -> bool {
         let key = self.hasher.hash_one(source(event));
         let source = self.sources.get(&key).map_or(now, |empty_at| now.max(*empty_at));
         let cost = NODE_BUCKET.mul_f64(bytes as f64 / NODE_BUCKET_BYTES as f64);
         let node = now.max(self.node).plus(cost);
-        // The two buckets share one limit: the fuller the node's is, the emptier the source's must be. So even many noisy
-        // sources leave room for a rare event.
+        // The two buckets share one limit: the fuller the node's is, the emptier the source's must
+        // be. So even many noisy sources leave room for a rare event.
         let levels = source.since(now).div_duration_f64(SOURCE_BUCKET)
             + node.since(now).div_duration_f64(NODE_BUCKET);
         let is_admitted = levels <= 1.0;
@@ -50,14 +52,15 @@ impl Quota {
             let median = *levels.select_nth_unstable(SOURCES_MAX / 2).1;
             self.sources.retain(|_, empty_at| *empty_at > median);
         }
-        // Events that are not admitted fill the source's bucket too, so a source stays noisy until it pauses.
+        // Events that are not admitted fill the source's bucket too, so a source stays noisy until
+        // it pauses.
         self.sources.insert(key, source.min(now.plus(SOURCE_BUCKET)).plus(SOURCE_EVENT));
         is_admitted
     }
 }
 
-/// The part of an event that stays the same when it repeats. A crash loop or `run --rm` has a new container each time, but
-/// the same service or image.
+/// The part of an event that stays the same when it repeats. A crash loop or `run --rm` has a new
+/// container each time, but the same service or image.
 fn source(event: &Event) -> impl std::hash::Hash {
     let attribute = |key: &str| event.attributes.get(key);
     // An anonymous volume has no attribute `name`, and a new id each time.

@@ -17,12 +17,14 @@ const FIRST_ATTRIBUTES: [&str; 6] = ["name", "image", "exitCode", "signal", "exe
 const SECRET_WORDS: [&str; 6] =
     ["password", "secret", "token", "credential", "basicauth", "digestauth"];
 
-/// One line of the journal. Nodes also send it to each other as JSON, so a field that is added needs a default.
+/// One line of the journal. Nodes also send it to each other as JSON, so a field that is added
+/// needs a default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// When the journal got it. It grows with each record, so a reader can resume after it.
     pub serial: Timestamp,
-    /// The index of the Raft entry that has caused it, and its number in that entry. All managers agree on these.
+    /// The index of the Raft entry that has caused it, and its number in that entry. All managers
+    /// agree on these.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry: Option<(u64, usize)>,
     pub event: Event,
@@ -50,7 +52,8 @@ fn text(text: &str) -> String {
     printable(text, TEXT_CHARS_MAX).trim().to_owned()
 }
 
-/// Splits an action as Docker writes it, and as nodes of 0.1.0 send it. Of a command line only the program stays.
+/// Splits an action as Docker writes it, and as nodes of 0.1.0 send it. Of a command line only the
+/// program stays.
 fn action(full_action: &str) -> (String, Option<Quote>) {
     let Some((head, rest)) = full_action.split_once(':') else { return (text(full_action), None) };
     let is_plain = |word: &&str| {
@@ -73,8 +76,8 @@ fn attributes(event: &Event) -> BTreeMap<String, String> {
         let key = text(key);
         let value = text(value);
         let lowercase = key.to_ascii_lowercase();
-        // The event of a reload lists the daemon's settings, which are not kept. Nor is an attribute `author`: the record
-        // has a field for the author, which no label can forge.
+        // The event of a reload lists the daemon's settings, which are not kept. Nor is an
+        // attribute `author`: the record has a field for the author, which no label can forge.
         let is_hidden = (event.kind == EventType::Daemon && key != "name" && key != "count")
             || key == "author"
             || SECRET_WORDS.iter().any(|word| lowercase.contains(word));

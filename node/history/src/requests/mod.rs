@@ -1,4 +1,5 @@
-//! A day of the requests that this node's proxy has had, by route and version. See docs/reference/usage.md.
+//! A day of the requests that this node's proxy has had, by route and version. See
+//! docs/reference/usage.md.
 
 mod series;
 
@@ -15,9 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Bytes of all files. That holds a day of about 200 routes that are never quiet; with more, the oldest hours go early.
+/// Bytes of all files. That holds a day of about 200 routes that are never quiet; with more, the
+/// oldest hours go early.
 const REQUESTS_BYTES_MAX: u64 = 64 << 20;
-/// The most routes and versions of one sample. The proxy faces the internet, so its answer is bounded here.
+/// The most routes and versions of one sample. The proxy faces the internet, so its answer is
+/// bounded here.
 const ROWS_PER_SAMPLE_MAX: usize = 4_096;
 
 /// The requests that the proxy has had since it was last asked.
@@ -45,7 +48,8 @@ impl RequestRecorder {
         Self { dir, reads: Arc::new(Semaphore::new(READS_AT_ONCE_MAX)) }
     }
 
-    /// Calls `take` every `period`, until the future is dropped. A period without requests writes nothing.
+    /// Calls `take` every `period`, until the future is dropped. A period without requests writes
+    /// nothing.
     pub fn run(
         &self,
         take: impl Fn() -> BoxFuture<'static, Taken> + Send + 'static,

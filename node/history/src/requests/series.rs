@@ -1,4 +1,5 @@
-//! From the samples of requests to a node's share of an answer, and from the shares of all nodes to one answer. Pure.
+//! From the samples of requests to a node's share of an answer, and from the shares of all nodes to
+//! one answer. Pure.
 
 use crate::usage::Span;
 use serde::{Deserialize, Serialize};
@@ -10,11 +11,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The most routes and versions of one answer. With all their steps, they fit into a worker's frame.
+/// The most routes and versions of one answer. With all their steps, they fit into a worker's
+/// frame.
 const SERIES_MAX: usize = 100;
 /// Characters of the name of a route or a service that are kept.
 const NAME_CHARS_MAX: usize = 255;
-/// A client that leaves sooner has probably just gone to another page. This is one of [`DURATION_BOUNDS_MS`].
+/// A client that leaves sooner has probably just gone to another page. This is one of
+/// [`DURATION_BOUNDS_MS`].
 const PATIENCE_MS: u64 = 2_500;
 
 /// What a node is asked for.
@@ -54,7 +57,8 @@ impl Query {
     }
 }
 
-/// Adds requests up. Its memory follows the requests that came, not the number of names times the number of steps.
+/// Adds requests up. Its memory follows the requests that came, not the number of names times the
+/// number of steps.
 #[derive(Default)]
 pub(super) struct Fold(BTreeMap<Arc<RequestSubject>, Steps>);
 
@@ -88,8 +92,8 @@ pub(super) fn checked_subject(subject: &RequestSubject) -> RequestSubject {
     }
 }
 
-/// Adds up the shares of nodes. Whatever they hold, the result has columns of the right length, a bounded number of
-/// series, and printable names.
+/// Adds up the shares of nodes. Whatever they hold, the result has columns of the right length, a
+/// bounded number of series, and printable names.
 pub fn merge(query: &Query, shares: Vec<Share>) -> RouteTraffic {
     let points = query.span.points();
     let was_truncated = shares.iter().any(|share| share.is_truncated);
@@ -124,7 +128,8 @@ fn columns(subject: &RequestSubject, steps: &Steps, points: usize) -> TrafficSer
     }
 }
 
-/// The most requests that can have been both abandoned and slow. The counts don't say which were both.
+/// The most requests that can have been both abandoned and slow. The counts don't say which were
+/// both.
 fn unanswered(counts: &RequestCounts) -> u64 {
     let quick = DURATION_BOUNDS_MS.partition_point(|bound| *bound <= PATIENCE_MS);
     counts.durations.into_iter().skip(quick).fold(0, u64::saturating_add).min(counts.abandoned)

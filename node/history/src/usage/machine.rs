@@ -5,7 +5,8 @@ use shoal_wire::v1::usage::Reading;
 use std::path::Path;
 use std::{fs, io};
 
-/// The kernel counts processor time in hundredths of a second on every architecture that Shoal runs on.
+/// The kernel counts processor time in hundredths of a second on every architecture that Shoal runs
+/// on.
 const TICK_NS: u64 = 10_000_000;
 
 /// Reads the machine's processors and memory. The list of containers is left empty.
@@ -33,13 +34,15 @@ pub(super) fn counters() -> Counters {
     }
 }
 
-/// Bridges, tunnels and VLANs would count a packet twice. In a container, the card is a virtual one called `eth0`.
+/// Bridges, tunnels and VLANs would count a packet twice. In a container, the card is a virtual one
+/// called `eth0`.
 fn is_card(name: &str) -> bool {
     name.strip_prefix("eth").is_some_and(|number| number.parse::<u32>().is_ok())
         || Path::new("/sys/class/net").join(name).join("device").exists()
 }
 
-/// The used and the free bytes of the file system of `path`. The space that is reserved for root counts as neither.
+/// The used and the free bytes of the file system of `path`. The space that is reserved for root
+/// counts as neither.
 ///
 /// # Errors
 /// When the file system does not answer.

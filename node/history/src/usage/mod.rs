@@ -25,7 +25,8 @@ use tokio::sync::{Semaphore, watch};
 
 /// The longest time between two samples.
 pub const PERIOD_MAX: Duration = Duration::from_secs(60);
-/// Queries that read the files at a time, so that open dashboards can't take all processors from the containers.
+/// Queries that read the files at a time, so that open dashboards can't take all processors from
+/// the containers.
 pub(crate) const READS_AT_ONCE_MAX: usize = 2;
 
 /// Takes the samples, and answers queries about them. Clones share both.
@@ -51,7 +52,8 @@ impl Recorder {
         self.latest.subscribe()
     }
 
-    /// Takes a sample every `period`, which is from one second to [`PERIOD_MAX`], until the future is dropped.
+    /// Takes a sample every `period`, which is from one second to [`PERIOD_MAX`], until the future
+    /// is dropped.
     pub fn run(&self, engine: EngineHandle, period: Duration) -> BoxFuture<'static, ()> {
         let sampler = Sampler::new(engine.options().data_root.clone());
         let writer = Writer::new(self.dir.clone());

@@ -20,7 +20,8 @@ pub struct Subject {
     pub id: ContainerId,
     pub name: String,
     pub task: Option<TaskId>,
-    /// The name of the task's service. This field and the next two are empty for a container without a task.
+    /// The name of the task's service. This field and the next two are empty for a container
+    /// without a task.
     pub service: String,
     pub service_id: String,
     pub stack: String,
@@ -68,7 +69,8 @@ impl Values {
 
 #[cfg(test)]
 impl Subject {
-    /// A container called `name`, which belongs to a task if that has the form `SERVICE.SLOT.ANYTHING`.
+    /// A container called `name`, which belongs to a task if that has the form
+    /// `SERVICE.SLOT.ANYTHING`.
     pub(super) fn named(name: &str) -> Arc<Self> {
         let number = name.bytes().fold(1_u8, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte));
         let service = name.split_once('.').map_or("", |(service, _)| service);

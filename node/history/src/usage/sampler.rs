@@ -1,4 +1,5 @@
-//! Turns the kernel's counters into samples. It reads files and asks no shim, so a container never notices it.
+//! Turns the kernel's counters into samples. It reads files and asks no shim, so a container never
+//! notices it.
 
 use super::machine;
 use super::sample::{Sample, Subject, Values};
@@ -75,7 +76,8 @@ impl Sampler {
 }
 
 impl Run {
-    /// All that a run which `is_new` has counted belongs to this period. An older one needs a first reading.
+    /// All that a run which `is_new` has counted belongs to this period. An older one needs a first
+    /// reading.
     fn of(info: &ContainerInfo, is_new: bool) -> Option<Self> {
         let counters = is_new.then(Counters::default);
         Some(Self { subject: subject(info), meter: Meter::of(info)?, counters })

@@ -32,7 +32,8 @@ pub enum Select {
     Service(String),
     Task(String),
     Container(String),
-    /// The services with these ids. Unlike a stack's name, an id is not a label that an image can set.
+    /// The services with these ids. Unlike a stack's name, an id is not a label that an image can
+    /// set.
     Services(BTreeSet<String>),
 }
 
@@ -45,8 +46,8 @@ pub struct Span {
 }
 
 impl Span {
-    /// At most `points` steps that cover `seconds`, and end at the last multiple of their length up to `until_s`. A chart
-    /// that is read again thus keeps its old points.
+    /// At most `points` steps that cover `seconds`, and end at the last multiple of their length up
+    /// to `until_s`. A chart that is read again thus keeps its old points.
     pub fn new(until_s: u64, seconds: u32, points: u32) -> Self {
         let step_s = seconds.div_ceil(points.clamp(1, POINTS_MAX)).max(1);
         let points = seconds.div_ceil(step_s);
@@ -54,7 +55,8 @@ impl Span {
         Self { start_s: first * u64::from(step_s), step_s, points }
     }
 
-    /// As [`Self::new`], but the last step is the one that `until_s` lies in. That suits sums, which need no whole step.
+    /// As [`Self::new`], but the last step is the one that `until_s` lies in. That suits sums,
+    /// which need no whole step.
     pub fn including(until_s: u64, seconds: u32, points: u32) -> Self {
         let step_s = Self::new(until_s, seconds, points).step_s;
         Self::new(until_s.saturating_add(u64::from(step_s) - 1), seconds, points)
@@ -106,7 +108,8 @@ impl Select {
             text.len() >= ID_CHARS_MIN && id.to_string().starts_with(text)
         };
         let Subject { id, name, task, service, service_id, stack } = subject;
-        // A task's container is called `SERVICE.SLOT.TASK`. The tasks that follow each other in a slot make one part.
+        // A task's container is called `SERVICE.SLOT.TASK`. The tasks that follow each other in a
+        // slot make one part.
         let slot = task.and(name.rsplit_once('.')).map_or(name.as_str(), |(slot, _)| slot);
         match self {
             Self::Cluster => None,
@@ -123,7 +126,8 @@ impl Select {
 /// For each step that has any: the rates times their seconds, and the peaks of the amounts.
 type Steps = BTreeMap<usize, Row>;
 
-/// Gathers the samples of one node. Its memory follows what ran, not the number of names times the number of steps.
+/// Gathers the samples of one node. Its memory follows what ran, not the number of names times the
+/// number of steps.
 pub(super) struct Fold<'a> {
     query: &'a Query,
     /// The seconds of each step in which the node was recording.
@@ -198,7 +202,8 @@ fn series(name: String, steps: &Steps, recorded_s: &[u64]) -> UsageSeries {
     series
 }
 
-/// Keeps the parts that have used the most of the processors or of the memory, which `weight` gives, in their order.
+/// Keeps the parts that have used the most of the processors or of the memory, which `weight`
+/// gives, in their order.
 fn largest<T>(parts: Vec<T>, weight: impl Fn(&T) -> [u128; 2]) -> Vec<T> {
     let weights: Vec<_> = parts.iter().map(weight).collect();
     let [cpu, memory] =
@@ -214,8 +219,9 @@ fn largest<T>(parts: Vec<T>, weight: impl Fn(&T) -> [u128; 2]) -> Vec<T> {
     parts.filter_map(|(place, part)| kept.contains(&place).then_some(part)).collect()
 }
 
-/// Adds up the answers of nodes, each with the node's name. They are not trusted: whatever they hold, the result has
-/// columns of the right length, a bounded number of parts, and printable names.
+/// Adds up the answers of nodes, each with the node's name. They are not trusted: whatever they
+/// hold, the result has columns of the right length, a bounded number of parts, and printable
+/// names.
 pub fn merge(query: &Query, answers: Vec<(String, UsageHistory)>) -> UsageHistory {
     let span = query.span;
     let is_cluster = query.select == Select::Cluster;
@@ -259,7 +265,8 @@ mod tests {
     use super::*;
     use crate::usage::sample::Values;
 
-    /// Ten seconds in which the machine has used 1,000 of everything, and each container its number.
+    /// Ten seconds in which the machine has used 1,000 of everything, and each container its
+    /// number.
     fn sample(at_s: u64, containers: &[(&str, u64)]) -> Sample {
         let values = |it| Values { milli_cpus: it, memory_bytes: it, ..Values::default() };
         let containers = containers.iter().map(|(name, it)| (Subject::named(name), values(*it)));

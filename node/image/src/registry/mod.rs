@@ -1,4 +1,5 @@
-//! The client side of the registry protocol: which address, which protocol, what to try again, and what an error means.
+//! The client side of the registry protocol: which address, which protocol, what to try again, and
+//! what an error means.
 
 mod auth;
 mod session;
@@ -143,8 +144,9 @@ pub(crate) struct Fetched {
 }
 
 impl Registry {
-    /// Finds out how the registry wants to be spoken to, and fetches the document that `reference` names. Plain HTTP is only tried
-    /// with loopback addresses and registries that were declared insecure.
+    /// Finds out how the registry wants to be spoken to, and fetches the document that `reference`
+    /// names. Plain HTTP is only tried with loopback addresses and registries that were declared
+    /// insecure.
     pub(crate) async fn connect(
         options: &ImageStoreOptions,
         reference: &Reference,
@@ -195,7 +197,8 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Whether the registry of `reference` takes these credentials; the image itself need not exist.
+    /// Whether the registry of `reference` takes these credentials; the image itself need not
+    /// exist.
     pub(crate) async fn check_credentials(
         options: &ImageStoreOptions,
         reference: &Reference,
@@ -232,7 +235,8 @@ impl Registry {
         parse_url(&format!("{}/v2/{}/{path}", self.session.origin, self.reference.path()))
     }
 
-    /// A request below the repository, repeated while the registry is busy or the connection breaks.
+    /// A request below the repository, repeated while the registry is busy or the connection
+    /// breaks.
     async fn request(
         &self,
         method: Method,
@@ -265,7 +269,8 @@ impl Registry {
         reference: &Reference,
         auth: Option<&RegistryAuth>,
     ) -> Result<Self, RegistryError> {
-        // No name server is asked, which could be slow, or complete the name with a domain of its own.
+        // No name server is asked, which could be slow, or complete the name with a domain of its
+        // own.
         if host == stack_images::REGISTRY {
             return Err(RegistryError::UnknownImage { reference: reference.familiar() });
         }
@@ -419,7 +424,8 @@ impl Registry {
         }
     }
 
-    /// Sends the bytes of a blob; a transfer that breaks is taken up where it stopped. The receiver checks the digest.
+    /// Sends the bytes of a blob; a transfer that breaks is taken up where it stopped. The receiver
+    /// checks the digest.
     pub(crate) async fn blob(
         &self,
         digest: &Digest,
@@ -468,7 +474,8 @@ impl Registry {
         }
     }
 
-    /// The stream from `offset`, and how many bytes of it are old; the inner error is worth a retry.
+    /// The stream from `offset`, and how many bytes of it are old; the inner error is worth a
+    /// retry.
     async fn open_blob(
         &self,
         digest: &Digest,
@@ -585,7 +592,8 @@ async fn with_way_out(
     RegistryError::Unreachable { registry, err }
 }
 
-/// Whether the server speaks HTTP without TLS. The probe sends neither the image name nor credentials.
+/// Whether the server speaks HTTP without TLS. The probe sends neither the image name nor
+/// credentials.
 async fn answers_in_plain_http(host: &str) -> bool {
     let ask = async {
         let named = host.rsplit(':').next();

@@ -1,6 +1,7 @@
 //! HTTP requests to one repository, with the authentication of the distribution specification.
 //!
-//! Credentials go to the registry and to the token server that it names, never to the target of a redirect.
+//! Credentials go to the registry and to the token server that it names, never to the target of a
+//! redirect.
 
 use super::auth::RegistryAuth;
 use hyper::body::Incoming;
@@ -41,7 +42,8 @@ impl Session {
         }
     }
 
-    /// A successful response to `GET /v2/{path}`. Each request may answer one challenge, which renews an expired token.
+    /// A successful response to `GET /v2/{path}`. Each request may answer one challenge, which
+    /// renews an expired token.
     pub(super) async fn get(
         &self,
         path: &str,
@@ -147,7 +149,8 @@ impl Session {
         Ok(Some(format!("Bearer {token}")))
     }
 
-    /// The session's scopes, plus any that this request needs to mount from another repository or to delete.
+    /// The session's scopes, plus any that this request needs to mount from another repository or
+    /// to delete.
     fn scopes(&self, url: &Url, asked: &str) -> Vec<String> {
         let pull = format!("repository:{}:pull", self.repository);
         let own = match url.path() {
@@ -200,8 +203,8 @@ struct ErrorEntry {
     message: Option<String>,
 }
 
-/// `code: message` for each error, as Docker writes it. Programs search for these words, so the status supplies those
-/// that the server has left out.
+/// `code: message` for each error, as Docker writes it. Programs search for these words, so the
+/// status supplies those that the server has left out.
 fn error_message(status: StatusCode, body: &[u8]) -> String {
     let (usual_code, usual_message) = match status {
         StatusCode::UNAUTHORIZED => ("unauthorized", "authentication required"),

@@ -1,4 +1,5 @@
-//! TLS, proxies and redirects: against the real `docker-registry`, and against servers that misbehave.
+//! TLS, proxies and redirects: against the real `docker-registry`, and against servers that
+//! misbehave.
 
 use super::auth::RegistryAuth;
 use super::session::Session;
@@ -23,7 +24,8 @@ async fn read_head(client: &mut TcpStream) -> String {
     head.to_lowercase()
 }
 
-/// Answers with the status and headers of `respond`. Returns its origin and all that it has received.
+/// Answers with the status and headers of `respond`. Returns its origin and all that it has
+/// received.
 async fn server(respond: impl Fn(&str) -> String + Send + 'static) -> (String, Arc<Mutex<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let seen = Arc::new(Mutex::new(String::new()));

@@ -1,7 +1,7 @@
 //! Requests that write to a repository: blobs, mounts and manifests.
 //!
-//! A blob goes in one request, which every registry takes. Chunks are for the rest of a broken upload, and for proxies
-//! that limit the size of a request.
+//! A blob goes in one request, which every registry takes. Chunks are for the rest of a broken
+//! upload, and for proxies that limit the size of a request.
 
 use super::{RETRY_RESET_BYTES, Registry, RegistryError, is_passing, pause};
 use bytes::Bytes;
@@ -36,7 +36,8 @@ struct Upload {
 }
 
 impl Registry {
-    /// Whether the repository has the blob. A refusal counts as no: the upload then fails with an error message.
+    /// Whether the repository has the blob. A refusal counts as no: the upload then fails with an
+    /// error message.
     pub(crate) async fn has_blob(&self, digest: &Digest) -> Result<bool, RegistryError> {
         self.has(&format!("blobs/{digest}"), &[]).await
     }
@@ -53,13 +54,15 @@ impl Registry {
         }
     }
 
-    /// Asks for a blob of the repository `from` of the same registry. A registry may decline for any reason.
+    /// Asks for a blob of the repository `from` of the same registry. A registry may decline for
+    /// any reason.
     pub(crate) async fn mount(&self, digest: &Digest, from: &str) -> Result<bool, RegistryError> {
         let path = format!("blobs/uploads/?mount={digest}&from={from}");
         match self.request(Method::POST, &path, &[], Bytes::new()).await {
             Ok(response) if response.status() == StatusCode::CREATED => Ok(true),
             Ok(response) => {
-                // The registry has started an upload instead of mounting the blob, so cancel that upload.
+                // The registry has started an upload instead of mounting the blob, so cancel that
+                // upload.
                 if let Ok(url) = self.url(&path).and_then(|url| location(&url, &response)) {
                     drop(self.session.write(Method::DELETE, url, &[], &Payload::EMPTY).await);
                 }
@@ -98,7 +101,8 @@ impl Registry {
                     upload.chunk_bytes = if fits { CHUNK_BYTES } else { CHUNK_BYTES_MIN };
                     continue;
                 }
-                // The registry has lost the upload, or disagrees about its offset. The upload starts again.
+                // The registry has lost the upload, or disagrees about its offset. The upload
+                // starts again.
                 Some(StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE)
                     if upload.location.is_some() =>
                 {
@@ -107,7 +111,8 @@ impl Registry {
                 _ if is_passing(&err) => {}
                 _ => return Err(self.explain_write(err)),
             }
-            // Only progress beyond the furthest offset resets the count, so that the retries of one blob are bounded.
+            // Only progress beyond the furthest offset resets the count, so that the retries of one
+            // blob are bounded.
             if upload.offset >= reset_at {
                 (attempt, reset_at) = (0, upload.offset + RETRY_RESET_BYTES);
             }

@@ -61,7 +61,8 @@ impl ImageStore {
         self.ask(place, auth, "/v2/_catalog", "repositories").await.map(names)
     }
 
-    /// Deletes the manifest or index that a name points to, and with it all of its tags. Returns its digest.
+    /// Deletes the manifest or index that a name points to, and with it all of its tags. Returns
+    /// its digest.
     pub async fn delete_remote(
         &self,
         name: &Reference,

@@ -45,7 +45,8 @@ impl ImageStore {
         listed.filter_map(holding).take(HOLDINGS_MAX).collect()
     }
 
-    /// The listed images that were built for a stack, without those that somebody has given another name. Blocks.
+    /// The listed images that were built for a stack, without those that somebody has given another
+    /// name. Blocks.
     pub fn stack_images(&self) -> Vec<StackImage> {
         let index = self.inner.index();
         let of_stack = |image: crate::image::Image| {
@@ -73,7 +74,8 @@ impl ImageStore {
         !self.inner.holders(id).is_empty()
     }
 
-    /// The image with this tag, if the tag was given on this node. It is the first of the names. Blocks.
+    /// The image with this tag, if the tag was given on this node. It is the first of the names.
+    /// Blocks.
     pub fn made_here(&self, name: &Reference) -> Option<HeldImage> {
         let index = self.inner.index();
         let id = index.names.get(name)?;
@@ -83,7 +85,8 @@ impl ImageStore {
         (held.names.first()?.1 == Provenance::Made).then_some(held)
     }
 
-    /// The image with this manifest or index, which may also be the manifest of another platform that it keeps. Blocks.
+    /// The image with this manifest or index, which may also be the manifest of another platform
+    /// that it keeps. Blocks.
     ///
     /// # Errors
     /// A document can't be read.
@@ -135,8 +138,8 @@ impl ImageStore {
         list.filter(|variant| !variant.is_available()).map(|variant| variant.digest).collect()
     }
 
-    /// Makes an image that came from other nodes with the index `top` keep those of its platforms that are here, as a
-    /// loaded one does. Blocks.
+    /// Makes an image that came from other nodes with the index `top` keep those of its platforms
+    /// that are here, as a loaded one does. Blocks.
     ///
     /// # Errors
     /// The list of images can't be written.
@@ -169,7 +172,8 @@ impl ImageStore {
         Some((id.clone(), tags.map(|(name, _)| name.clone()).collect()))
     }
 
-    /// Percent of the store's file system that are in use: of its space or its inodes, whichever is more. Blocks.
+    /// Percent of the store's file system that are in use: of its space or its inodes, whichever is
+    /// more. Blocks.
     pub fn disk_percent(&self) -> Option<u64> {
         let disk = nix::sys::statvfs::statvfs(self.inner.content.root()).ok()?;
         let used = disk.blocks().saturating_sub(disk.blocks_free());

@@ -1,6 +1,7 @@
 //! The store's side of passing images between nodes: offering images, and receiving them in pieces.
 //!
-//! *Absent:* nodes, and any trust in the source. Documents and layers are checked against the digest that was asked for.
+//! *Absent:* nodes, and any trust in the source. Documents and layers are checked against the
+//! digest that was asked for.
 
 mod holdings;
 mod outline;

@@ -23,7 +23,8 @@ pub struct Step {
 pub type StepLookup = Box<dyn Fn(Digest) -> BoxFuture<'static, Option<Step>> + Send + Sync>;
 
 impl ImageStore {
-    /// Unpacks the layer of a step on `below`, for which the caller holds a lease. It goes with the build cache.
+    /// Unpacks the layer of a step on `below`, for which the caller holds a lease. It goes with the
+    /// build cache.
     ///
     /// # Errors
     /// [`CreateError`].

@@ -1,4 +1,5 @@
-//! Takes in an image whose blobs arrive in any order. Each layer is unpacked as far as its blob is whole.
+//! Takes in an image whose blobs arrive in any order. Each layer is unpacked as far as its blob is
+//! whole.
 
 use super::outline::Outline;
 use crate::content::{ContentError, TmpPath, sync_dir};
@@ -22,7 +23,8 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
-/// Before its digest is checked, a blob may unpack to this many times its size, plus [`UNCHECKED_BYTES`].
+/// Before its digest is checked, a blob may unpack to this many times its size, plus
+/// [`UNCHECKED_BYTES`].
 const UNCHECKED_RATIO_MAX: u64 = 20;
 const UNCHECKED_BYTES: u64 = 64 << 20;
 
@@ -187,7 +189,8 @@ impl Intake {
         Ok(parts)
     }
 
-    /// Unpacks and verifies the layers while `parts` fill, and lists the image. Dropping the future leaves no image.
+    /// Unpacks and verifies the layers while `parts` fill, and lists the image. Dropping the future
+    /// leaves no image.
     ///
     /// # Errors
     /// [`TakeError`].
@@ -301,7 +304,8 @@ impl Intake {
     }
 }
 
-/// An image that the user has brought to this node stays the user's. Without `layers` its record stays too.
+/// An image that the user has brought to this node stays the user's. Without `layers` its record
+/// stays too.
 fn list(
     index: &mut Index,
     outline: &Outline,

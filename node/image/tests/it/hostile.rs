@@ -155,7 +155,8 @@ async fn a_device_number_is_never_read_as_another() {
     }
 }
 
-/// A copy between containers reads entries and writes them again. Their data must not turn into headers on the way.
+/// A copy between containers reads entries and writes them again. Their data must not turn into
+/// headers on the way.
 #[tokio::test]
 async fn only_a_file_has_data() {
     let hidden = Tar::new().file("hidden", b"x").finish();

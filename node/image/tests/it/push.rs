@@ -1,4 +1,5 @@
-//! Puts images into a registry with `curl`, so that tests and benchmarks do not depend on the client under test.
+//! Puts images into a registry with `curl`, so that tests and benchmarks do not depend on the
+//! client under test.
 
 use serde_json::{Value, json};
 use shoal_image::sha256;

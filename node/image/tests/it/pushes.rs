@@ -69,7 +69,8 @@ fn once() -> impl Fn() -> bool + Send + Sync {
     move || is_first.swap(false, Ordering::Relaxed)
 }
 
-/// Puts an index for this machine, s390x and riscv64 into the registry. Returns it and its manifests.
+/// Puts an index for this machine, s390x and riscv64 into the registry. Returns it and its
+/// manifests.
 fn three_platforms(registry: &Registry, name: &str) -> (Digest, Vec<Digest>) {
     let repository = Repository { host: &registry.host, name, user: None };
     let own = Platform::of_this_binary().architecture;
@@ -380,7 +381,8 @@ async fn a_pull_from_a_registry_that_lies_or_resets_leaves_nothing() {
     assert_eq!(pull(&fixture, &name).await.unwrap().id, image.id);
 }
 
-/// Runs `work`, and lets ten minutes pass when the registry falls silent. It wakes when `work` is over.
+/// Runs `work`, and lets ten minutes pass when the registry falls silent. It wakes when `work` is
+/// over.
 async fn with_stall<T>(
     registry: &Registry,
     request: (&'static str, &'static str),

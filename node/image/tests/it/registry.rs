@@ -33,7 +33,8 @@ impl Drop for Registry {
 impl Registry {
     pub(crate) async fn start(auth: bool) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        // Bound, so no other test gets the port. It never listens, so the registry may bind it too, and alone answers.
+        // Bound, so no other test gets the port. It never listens, so the registry may bind it too,
+        // and alone answers.
         let reserved = TcpSocket::new_v4().unwrap();
         reserved.set_reuseaddr(true).unwrap();
         reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -345,7 +346,8 @@ async fn credentials_open_a_closed_registry() {
 pub(crate) const BASIC: &str = "Basic dXNlcjpteVBhc3N3b3Jk";
 const TOKEN: &str = "a-token-for-pulls";
 
-/// In front of an open registry: admits clients with a token, and issues tokens to clients with the password.
+/// In front of an open registry: admits clients with a token, and issues tokens to clients with the
+/// password.
 async fn token_server(target: String, tokens: Arc<AtomicUsize>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let host = listener.local_addr().unwrap().to_string();

@@ -1,4 +1,5 @@
-//! Starts the proxies and their backend. Each rival keeps its connections to the backend, and writes no log.
+//! Starts the proxies and their backend. Each rival keeps its connections to the backend, and
+//! writes no log.
 
 use crate::process::{self, Process, ReservedPort};
 use shoal_model::ServiceId;

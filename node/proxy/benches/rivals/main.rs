@@ -1,7 +1,7 @@
 //! The proxy beside Caddy, Traefik and HAProxy: `cargo xtask bench proxy [ROUNDS]`.
 //!
-//! All have the same certificate and the same nginx behind them, and take turns. The load shares the cores with them,
-//! so the figure that counts is the proxy's own CPU time.
+//! All have the same certificate and the same nginx behind them, and take turns. The load shares
+//! the cores with them, so the figure that counts is the proxy's own CPU time.
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed measurement")]
 
 mod contenders;
@@ -68,7 +68,8 @@ fn cpu(of: &Contender) -> f64 {
     std::time::Duration::from(time).as_secs_f64() * 1e6
 }
 
-/// Returns the CPU time for a request, the requests a second, and the 99th percentile in milliseconds.
+/// Returns the CPU time for a request, the requests a second, and the 99th percentile in
+/// milliseconds.
 fn load(one: &Contender, flags: &str, count: u32, dir: &Path) -> Vec<f64> {
     let log = dir.join("requests.log");
     let port = one.port;
@@ -97,7 +98,8 @@ fn client(dir: &Path) -> Arc<ClientConfig> {
     roots.add(CertificateDer::from_pem_file(dir.join("site.crt")).unwrap()).unwrap();
     #[expect(deprecated, reason = "it is the only provider that we link")]
     let mut provider = rustls::crypto::ring::default_provider();
-    // Browsers offer this one. The provider's first choice is P-384, which would be most of what is measured.
+    // Browsers offer this one. The provider's first choice is P-384, which would be most of what is
+    // measured.
     provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
     let builder = ClientConfig::builder_with_provider(provider.into());
     let builder = builder.with_safe_default_protocol_versions().unwrap();

@@ -70,7 +70,8 @@ mod long {
     #[test]
     fn testssl_finds_nothing_above_low() {
         let (mut site, tasks) = Site::echoing();
-        // These headers are the choice of a route's owner, and testssl counts their lack against the server.
+        // These headers are the choice of a route's owner, and testssl counts their lack against
+        // the server.
         site.route("shop.test", tasks.port, |route| {
             let pairs =
                 [("Strict-Transport-Security", "max-age=31536000"), ("X-Frame-Options", "DENY")];

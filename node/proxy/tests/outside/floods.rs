@@ -26,8 +26,8 @@ fn assert_is_cut_off(start: &[u8], step: impl Fn(u32) -> Vec<u8>) {
     let before = site.process.mebibytes("VmHWM");
     let mut frames = Frames::open(&site, 1);
     frames.0.send(start);
-    // The answer to a ping shows that the proxy has read all before it. Small batches stay below h2's own limit on
-    // streams that are reset before they were accepted.
+    // The answer to a ping shows that the proxy has read all before it. Small batches stay below
+    // h2's own limit on streams that are reset before they were accepted.
     let mut survives = |batch: u32| {
         let steps = (0..10).flat_map(|at| step((batch * 10 + at) * 2 + 1));
         let is_within_head = start.get(4) == Some(&0);

@@ -1,4 +1,5 @@
-//! The proxy's connections to tasks: when they are kept, how they end, and when a machine counts as dead.
+//! The proxy's connections to tasks: when they are kept, how they end, and when a machine counts as
+//! dead.
 
 use crate::process::{backends, service};
 use crate::site::{SHORT, Site, Tasks, echo, get, request};
@@ -90,7 +91,8 @@ fn an_upload_fails_once_its_machine_is_dead_and_not_while_that_still_answers() {
     client.send(request("POST", "/", "Content-Length: 1000000\r\n") + &"a".repeat(100_000));
     let (stream, _task) = accept(&listener);
     report_down(&mut site, port);
-    // These are the proxy's checks. Together they take longer than the time that one check has for an answer.
+    // These are the proxy's checks. Together they take longer than the time that one check has for
+    // an answer.
     for _ in 0..6 {
         drop(listener.accept().unwrap());
     }

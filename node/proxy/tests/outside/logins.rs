@@ -1,11 +1,13 @@
-//! One client's login never counts for another: neither by a connection to a task, nor by a forged header.
+//! One client's login never counts for another: neither by a connection to a task, nor by a forged
+//! header.
 
 use crate::process::service;
 use crate::site::{Site, Tasks, echo, get, request};
 use crate::wire::Wire;
 use shoal_model::route::ForwardAuth;
 
-/// Tasks that log a connection in with two steps, as NTLM does, and then answer every request on it with the user's name.
+/// Tasks that log a connection in with two steps, as NTLM does, and then answer every request on it
+/// with the user's name.
 fn binding_tasks() -> Tasks {
     Tasks::start(|head, wire| {
         let mut head = head.clone();

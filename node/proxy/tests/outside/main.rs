@@ -1,7 +1,8 @@
 //! The proxy as clients and tasks see it: the example `serve` in a process of its own, on loopback.
 //!
-//! Clients and tasks read and write bytes themselves, so that they can send what no library would, and see exactly what
-//! arrives. The tests in the modules `ci` and `long` need other people's programs.
+//! Clients and tasks read and write bytes themselves, so that they can send what no library would,
+//! and see exactly what arrives. The tests in the modules `ci` and `long` need other people's
+//! programs.
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod clients;

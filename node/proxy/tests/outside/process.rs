@@ -54,8 +54,8 @@ impl Process {
 
 /// A port of loopback for another program to listen on.
 ///
-/// A port that is merely found free may be given to any connection before that program has started. This one stays
-/// bound, but never listens, so a program that sets `SO_REUSEADDR` can bind it too.
+/// A port that is merely found free may be given to any connection before that program has started.
+/// This one stays bound, but never listens, so a program that sets `SO_REUSEADDR` can bind it too.
 pub(crate) struct ReservedPort(Socket);
 
 impl ReservedPort {

@@ -56,8 +56,8 @@ pub(crate) fn fetch(wire: &mut Wire, request: &str) -> Message {
 /// The name in the hello of each connection.
 type Hellos = Arc<Mutex<Vec<Option<String>>>>;
 
-/// A task that speaks only HTTPS, with a certificate for another name. It ends the body of `/unframed` by closing, and
-/// echoes a line after an upgrade.
+/// A task that speaks only HTTPS, with a certificate for another name. It ends the body of
+/// `/unframed` by closing, and echoes a line after an upgrade.
 pub(crate) fn secure_task() -> (u16, Hellos) {
     let dir = tempfile::tempdir().unwrap();
     let site = process::certificate(dir.path(), "task", &["localhost"]);

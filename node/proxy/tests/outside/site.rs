@@ -1,4 +1,5 @@
-//! A proxy with the host `shop.test`, tasks that record what they are sent, and connections to the proxy.
+//! A proxy with the host `shop.test`, tasks that record what they are sent, and connections to the
+//! proxy.
 
 use crate::process::{self, Process};
 use crate::wire::{Message, WAIT_MAX, Wire};
@@ -17,12 +18,14 @@ pub(crate) const SHORT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct Tasks {
     pub(crate) port: u16,
-    /// The head of each request. The made-up header `task` has the last number of the task's address.
+    /// The head of each request. The made-up header `task` has the last number of the task's
+    /// address.
     heads: Arc<Mutex<Vec<Message>>>,
 }
 
 impl Tasks {
-    /// Tasks at 127.0.0.1 to 127.0.0.3. `handle` gets each head, and returns `None` to close the connection.
+    /// Tasks at 127.0.0.1 to 127.0.0.3. `handle` gets each head, and returns `None` to close the
+    /// connection.
     pub(crate) fn start(
         handle: impl Fn(&Message, &mut Wire) -> Option<()> + Clone + Send + 'static,
     ) -> Self {

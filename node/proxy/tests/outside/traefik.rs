@@ -1,7 +1,8 @@
 //! The real Traefik as the judge of the routes that its labels make.
 //!
-//! Traefik reads generated services from a stand-in for Docker's API, and the proxy gets the routes of the same labels.
-//! Both are then sent the same requests. `SEED` and `ROUNDS` choose other labels.
+//! Traefik reads generated services from a stand-in for Docker's API, and the proxy gets the routes
+//! of the same labels. Both are then sent the same requests. `SEED` and `ROUNDS` choose other
+//! labels.
 
 mod options;
 
@@ -64,8 +65,8 @@ fn judge(
     if theirs.get("task").is_none() {
         return Err("the proxy serves what Traefik refuses");
     }
-    // Between equal priorities Traefik chooses by chance, and a wildcard leads to the tasks of another case. A router
-    // that is closed and guards nothing may be left out.
+    // Between equal priorities Traefik chooses by chance, and a wildcard leads to the tasks of
+    // another case. A router that is closed and guards nothing may be left out.
     let has_wildcard = translation.all_reports().any(|report| report.name.starts_with("*."));
     let is_left_out = translation
         .all_reports()
@@ -114,7 +115,8 @@ fn services(cases: &[Case]) -> impl Iterator<Item = (u16, &ServiceSpec)> {
     (1..).zip(cases).flat_map(|(case, found)| (case * 10 + 1..).zip(&found.services))
 }
 
-/// With the settings that an operator would give for this Traefik. The entry point `vpn` stays unknown.
+/// With the settings that an operator would give for this Traefik. The entry point `vpn` stays
+/// unknown.
 fn translate(cases: &[Case], file: &str) -> Translation {
     let settings = TraefikSettings {
         is_reviewed: true,
@@ -249,7 +251,8 @@ impl Traefik {
         Self { _process: process, _ports: ports, http, https, services }
     }
 
-    /// Returns when Traefik serves these labels and its file on both ports. One more service tells that in a header.
+    /// Returns when Traefik serves these labels and its file on both ports. One more service tells
+    /// that in a header.
     fn read(&self, site: &Site, cases: &[Case], round: u64) {
         let round = round.to_string();
         let marker = [

@@ -63,7 +63,8 @@ impl Wire {
         ));
     }
 
-    /// The next line. Like all that read, it returns `None` if the peer closes, and panics if the peer stays silent.
+    /// The next line. Like all that read, it returns `None` if the peer closes, and panics if the
+    /// peer stays silent.
     pub(crate) fn line(&mut self) -> Option<String> {
         let mut line = Vec::new();
         unless_closed(self.0.read_until(b'\n', &mut line))?;
@@ -122,7 +123,8 @@ impl Wire {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Reads a body that ends with its connection. `None` if the peer resets it, and so says that the body is not whole.
+    /// Reads a body that ends with its connection. `None` if the peer resets it, and so says that
+    /// the body is not whole.
     pub(crate) fn body_until_close(&mut self) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         unless_closed(self.0.read_to_end(&mut bytes)).map(|_| bytes)

@@ -49,8 +49,8 @@ const ACCESS_MKNOD: i32 = 1;
 const ACCESS_READ: i32 = 2;
 const ACCESS_WRITE: i32 = 4;
 
-/// The rules as a program over (access and type, major, minor): the last rule that matches decides, so they are
-/// tested from the last to the first. Without a match nothing is allowed.
+/// The rules as a program over (access and type, major, minor): the last rule that matches decides,
+/// so they are tested from the last to the first. Without a match nothing is allowed.
 fn program(rules: &[LinuxDeviceCgroup]) -> Vec<Instruction> {
     // r2 = type, r3 = access, r4 = major, r5 = minor
     let mut code = vec![
@@ -152,13 +152,15 @@ struct AttachAttributes {
 }
 
 fn bpf<T>(command: i32, attributes: &T) -> Result<i64, Errno> {
-    // SAFETY: the kernel reads as many bytes as the structure has; the memory it points to outlives the call.
+    // SAFETY: the kernel reads as many bytes as the structure has; the memory it points to outlives
+    // the call.
     Errno::result(unsafe {
         libc::syscall(libc::SYS_bpf, command, std::ptr::from_ref(attributes), size_of::<T>())
     })
 }
 
-/// Lets the group `dir` use only the devices that `rules` allow. Without rules everything stays allowed.
+/// Lets the group `dir` use only the devices that `rules` allow. Without rules everything stays
+/// allowed.
 pub(super) fn attach(dir: &Path, rules: &[LinuxDeviceCgroup]) -> Result<(), CgroupError> {
     if rules.is_empty() {
         return Ok(());

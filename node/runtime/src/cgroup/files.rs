@@ -53,8 +53,9 @@ pub(super) struct Setting {
     pub(super) optional: bool,
 }
 
-/// Makes `dir`; parents only when they are missing, which is rare. It is world-readable regardless of the umask:
-/// programs of any user read their limits, and a user namespace must find its group to mount it.
+/// Makes `dir`; parents only when they are missing, which is rare. It is world-readable regardless
+/// of the umask: programs of any user read their limits, and a user namespace must find its group
+/// to mount it.
 pub(super) fn make_dir(dir: &Path) -> Result<(), CgroupError> {
     let made = match (fs::create_dir(dir), dir.parent()) {
         (Err(error), Some(parent)) if error.kind() == io::ErrorKind::NotFound => {

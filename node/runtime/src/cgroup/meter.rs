@@ -10,7 +10,8 @@ pub struct Counters {
     pub cpu_ns: u64,
     /// Without the inactive file cache.
     pub memory_bytes: u64,
-    /// What the programs need: without any file cache, and without the kernel's caches of names and inodes.
+    /// What the programs need: without any file cache, and without the kernel's caches of names and
+    /// inodes.
     pub needed_memory_bytes: u64,
     /// Zero stands for no limit.
     pub memory_limit_bytes: u64,
@@ -20,8 +21,8 @@ pub struct Counters {
     pub block_bytes: [u64; 2],
 }
 
-/// Reads the control groups that [`crate::Bundle::read_cgroups`] names. They know nothing of the network. The result is
-/// `None` if the groups are gone. This call blocks.
+/// Reads the control groups that [`crate::Bundle::read_cgroups`] names. They know nothing of the
+/// network. The result is `None` if the groups are gone. This call blocks.
 pub fn read_counters(dirs: &[PathBuf]) -> Option<Counters> {
     let first = dirs.first()?;
     let dir = |name: &str| {
@@ -45,7 +46,8 @@ pub fn read_counters(dirs: &[PathBuf]) -> Option<Counters> {
     let stat = read_text(&memory.join("memory.stat"));
     let used = read_number(&memory.join(used));
     let sum_of = |names: &[&str]| names.iter().map(|name| value_of(&stat, name)).sum::<u64>();
-    // A file that was read twice is "active" cache. Shared memory and tmpfs can't be dropped, and are on neither list.
+    // A file that was read twice is "active" cache. Shared memory and tmpfs can't be dropped, and
+    // are on neither list.
     let needed_memory_bytes = match dirs.len() {
         1 => used.saturating_sub(sum_of(&["active_file", "inactive_file", "slab_reclaimable"])),
         _ => sum_of(&["total_rss", "total_shmem"]),

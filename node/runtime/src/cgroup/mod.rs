@@ -1,7 +1,8 @@
-//! Control groups: cgroup v1 and hybrid hosts (one hierarchy per controller) and v2 hosts (one for all).
+//! Control groups: cgroup v1 and hybrid hosts (one hierarchy per controller) and v2 hosts (one for
+//! all).
 //!
-//! Both kinds turn OCI resources into a list of (file, value) first, by pure functions, and then write them. On a
-//! hybrid host the v1 hierarchies are used: they have the controllers.
+//! Both kinds turn OCI resources into a list of (file, value) first, by pure functions, and then
+//! write them. On a hybrid host the v1 hierarchies are used: they have the controllers.
 
 mod devices;
 mod files;
@@ -109,8 +110,8 @@ impl Cgroup {
         &self.layout
     }
 
-    /// On v2, creates the group, so that processes can be cloned directly into it. That avoids a kernel lock over all
-    /// processes of the machine. On v1, does nothing and returns `None`.
+    /// On v2, creates the group, so that processes can be cloned directly into it. That avoids a
+    /// kernel lock over all processes of the machine. On v1, does nothing and returns `None`.
     pub(crate) fn birth_group(&self) -> Result<Option<fs::File>, CgroupError> {
         let Layout::V2(root) = &self.layout else {
             return Ok(None);
@@ -126,8 +127,9 @@ impl Cgroup {
         open_dir(&dir).map(Some)
     }
 
-    /// On v2, opens the group of the container's first process, to clone others into. It may lie below the container's
-    /// own group: once a container has given controllers to its subgroups, the kernel allows no process above them.
+    /// On v2, opens the group of the container's first process, to clone others into. It may lie
+    /// below the container's own group: once a container has given controllers to its subgroups,
+    /// the kernel allows no process above them.
     pub(crate) fn group_of(&self, first: u32) -> Result<Option<fs::File>, CgroupError> {
         let Layout::V2(root) = &self.layout else {
             return Ok(None);
@@ -195,7 +197,8 @@ impl Cgroup {
                 Err(error) => refused.push((path, setting.value, error)),
             }
         }
-        // Memory and memory+swap bound each other, so a value rejected before the other was set may be accepted now.
+        // Memory and memory+swap bound each other, so a value rejected before the other was set may
+        // be accepted now.
         for (path, value, first_error) in refused {
             write(&path, &value).map_err(|_| first_error)?;
         }
@@ -208,7 +211,8 @@ impl Cgroup {
         Ok(())
     }
 
-    /// On v1, opens the files through which a single-threaded process enters each group by writing "0". v2 has none.
+    /// On v1, opens the files through which a single-threaded process enters each group by writing
+    /// "0". v2 has none.
     pub(crate) fn entrances(&self) -> Result<Vec<fs::File>, CgroupError> {
         let Layout::V1(_) = &self.layout else {
             return Ok(Vec::new());
@@ -241,7 +245,8 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Starts to freeze or thaw, and returns whether that is done. v1 needs the call repeated while a process forks.
+    /// Starts to freeze or thaw, and returns whether that is done. v1 needs the call repeated while
+    /// a process forks.
     pub(crate) fn try_freeze(&self, frozen: bool) -> Result<bool, CgroupError> {
         let (dir, file, value, event) = match &self.layout {
             Layout::V1(_) => {
@@ -284,8 +289,8 @@ impl Cgroup {
     }
 }
 
-/// Kills the processes in `dirs` and removes them, with the groups that a container has made in its own. Directories
-/// that are gone already are fine.
+/// Kills the processes in `dirs` and removes them, with the groups that a container has made in its
+/// own. Directories that are gone already are fine.
 pub(crate) fn remove_dirs(dirs: &[PathBuf]) -> io::Result<()> {
     let start = Instant::now();
     dirs.iter().try_for_each(|dir| remove_group(dir, start))

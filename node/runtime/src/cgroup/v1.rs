@@ -17,7 +17,8 @@ pub(super) const MEMORY_UNLIMITED_MIN: u64 = 1 << 62;
 /// Nanoseconds per tick of `cpuacct.stat`: USER_HZ is 100 on every architecture we run on.
 const TICK_NS: u64 = 10_000_000;
 
-/// The controllers in which a container gets a group: `cpuset` only when asked for, all others always.
+/// The controllers in which a container gets a group: `cpuset` only when asked for, all others
+/// always.
 pub(super) fn used(
     mounts: &[(&'static str, PathBuf)],
     resources: Option<&LinuxResources>,
@@ -28,7 +29,8 @@ pub(super) fn used(
     let mut seen = Vec::new();
     let mut used = Vec::new();
     for (name, mount) in mounts {
-        // Hierarchies with several controllers show up once per name (`cpu`, `cpuacct`), as links to one mount.
+        // Hierarchies with several controllers show up once per name (`cpu`, `cpuacct`), as links
+        // to one mount.
         let device = std::fs::metadata(mount).map(|meta| meta.dev()).ok();
         if (*name != "cpuset" || wants_cpuset) && (device.is_none() || !seen.contains(&device)) {
             seen.push(device);
@@ -38,7 +40,8 @@ pub(super) fn used(
     used
 }
 
-/// A new cpuset group is empty, and a process can't enter it before it has processors and memory nodes.
+/// A new cpuset group is empty, and a process can't enter it before it has processors and memory
+/// nodes.
 pub(super) fn inherit_cpuset(
     mounts: &[(&'static str, PathBuf)],
     path: &Path,
@@ -153,7 +156,8 @@ fn block_settings(settings: &mut Settings, block: &LinuxBlockIo) -> Result<(), C
         return Err(CgroupError::Unsupported("blockIO.leafWeight"));
     }
     let weight = block.weight().filter(|weight| *weight != 0);
-    // Which of the two exists depends on the disk's scheduler; without either, weights mean nothing.
+    // Which of the two exists depends on the disk's scheduler; without either, weights mean
+    // nothing.
     settings.add_optional("blkio", "blkio.weight", weight);
     settings.add_optional("blkio", "blkio.bfq.weight", weight);
     for device in block.weight_device().iter().flatten() {

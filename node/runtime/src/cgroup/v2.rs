@@ -9,8 +9,9 @@ use std::path::Path;
 /// The period of `cpu.max` when only a quota is given, microseconds.
 const PERIOD_DEFAULT_US: u64 = 100_000;
 
-/// Lets the groups along `path` give their children every controller that they have. The groups above a service of
-/// systemd are left alone: systemd owns them, and decides which controllers it delegates.
+/// Lets the groups along `path` give their children every controller that they have. The groups
+/// above a service of systemd are left alone: systemd owns them, and decides which controllers it
+/// delegates.
 pub(super) fn enable_controllers(root: &Path, path: &Path) -> Result<(), CgroupError> {
     let service = path
         .ancestors()

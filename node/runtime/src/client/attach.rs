@@ -110,7 +110,8 @@ impl AttachInput {
 }
 
 impl AttachOutput {
-    /// The next piece of output; `None` when the container is over and all of its output was read. Safe to cancel.
+    /// The next piece of output; `None` when the container is over and all of its output was read.
+    /// Safe to cancel.
     ///
     /// # Errors
     /// `UnexpectedEof` when the shim is gone.

@@ -37,7 +37,8 @@ impl Conn {
     }
 
     pub(super) fn connect(bundle: &Bundle) -> io::Result<Self> {
-        // A socket's path has at most 107 bytes and a bundle's may be longer, so go through the directory's descriptor.
+        // A socket's path has at most 107 bytes and a bundle's may be longer, so go through the
+        // directory's descriptor.
         let dir = File::open(bundle.dir())?;
         let path: PathBuf = format!("/proc/self/fd/{}/{SOCKET_NAME}", dir.as_raw_fd()).into();
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
@@ -57,7 +58,8 @@ impl Conn {
         self.stream.write_all(&[0]).await
     }
 
-    /// The next frame with the descriptors that arrived by then; `None` when the shim closed the connection.
+    /// The next frame with the descriptors that arrived by then; `None` when the shim closed the
+    /// connection.
     pub(super) async fn recv<T: DeserializeOwned>(
         &mut self,
     ) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
@@ -96,7 +98,8 @@ fn receive(fd: RawFd, buffer: &mut Vec<u8>, fds: &mut Vec<OwnedFd>) -> io::Resul
     )?;
     for item in message.cmsgs()? {
         if let ControlMessageOwned::ScmRights(raw) = item {
-            // SAFETY: the kernel has just created these descriptors for us, and nothing else owns them.
+            // SAFETY: the kernel has just created these descriptors for us, and nothing else owns
+            // them.
             fds.extend(raw.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }));
         }
     }

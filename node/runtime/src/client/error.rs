@@ -19,7 +19,8 @@ pub enum ShimError {
     /// A shim already runs this bundle.
     #[error("bundle `{bundle}` already has a running shim")]
     AlreadyRunning { bundle: PathBuf },
-    /// The container, or an exec'ed process, could not be made. Everything that was made for it is gone again.
+    /// The container, or an exec'ed process, could not be made. Everything that was made for it is
+    /// gone again.
     #[error(transparent)]
     Setup(#[from] Failure),
     /// The bundle can't be read or written.
@@ -133,7 +134,8 @@ impl Bundle {
         ShimError::Io { bundle: self.dir().to_owned(), what, source }
     }
 
-    /// A connection that can't be made or breaks suggests that the shim is gone. `diagnose` checks that.
+    /// A connection that can't be made or breaks suggests that the shim is gone. `diagnose` checks
+    /// that.
     pub(super) fn gone_or(&self, what: &'static str, source: io::Error) -> ShimError {
         match source.kind() {
             io::ErrorKind::NotFound

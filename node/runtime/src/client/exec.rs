@@ -1,4 +1,5 @@
-//! Exec'ed processes: their ends of pipes or terminal come over the connection, no byte passes through the shim.
+//! Exec'ed processes: their ends of pipes or terminal come over the connection, no byte passes
+//! through the shim.
 
 use super::conn::Conn;
 use super::error::{ShimError, unexpected};
@@ -12,7 +13,8 @@ use std::os::fd::OwnedFd;
 /// The process to run, and which of its streams to hold.
 #[derive(Debug, Clone)]
 pub struct ExecSpec {
-    /// The OCI description; it must be complete: absent capabilities mean none. `terminal` asks for a terminal.
+    /// The OCI description; it must be complete: absent capabilities mean none. `terminal` asks for
+    /// a terminal.
     pub process: Process,
     /// Give it a pipe as standard input; otherwise `/dev/null`.
     pub stdin: bool,
@@ -78,7 +80,8 @@ pub(super) async fn start(
     let killed =
         || ShimError::Setup(Failure::new(Stage::Exec, "the process was killed before it started"));
     match answer {
-        // The container can kill the process at any moment, and does so when it ends. That is not the shim's fault.
+        // The container can kill the process at any moment, and does so when it ends. That is not
+        // the shim's fault.
         Some((Response::ExecExited { .. }, _)) => Err(killed()),
         Some((Response::ExecStarted { .. }, fds))
             if spec.process.terminal() == Some(true) && fds.is_empty() =>

@@ -14,11 +14,12 @@ pub struct Frozen {
 }
 
 impl ShimHandle {
-    /// Freezes every process for at most `limit`, and returns when all have stopped. The container still counts as
-    /// running, or as paused. Execs wait, and any signal ends the freeze.
+    /// Freezes every process for at most `limit`, and returns when all have stopped. The container
+    /// still counts as running, or as paused. Execs wait, and any signal ends the freeze.
     ///
     /// # Errors
-    /// [`ShimError::WrongState`] if it does not run, is frozen already, or the freeze has ended before it began.
+    /// [`ShimError::WrongState`] if it does not run, is frozen already, or the freeze has ended
+    /// before it began.
     pub async fn freeze(&self, limit: Duration) -> Result<Frozen, ShimError> {
         let bundle = self.bundle();
         let conn = Conn::connect(bundle);
@@ -51,8 +52,8 @@ impl Frozen {
         let bundle = shim.bundle();
         let exchange = async {
             match conn.send(request).await {
-                // The shim may have exited together with its container. It has then sent its answer before, which can
-                // still be read.
+                // The shim may have exited together with its container. It has then sent its answer
+                // before, which can still be read.
                 Err(err) if err.kind() == std::io::ErrorKind::BrokenPipe => {}
                 sent => sent.map_err(|source| bundle.gone_or("ask", source))?,
             }

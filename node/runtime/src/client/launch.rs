@@ -11,13 +11,15 @@ use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
-/// The detached read-only mount that one shim runs from. Every process of the container starts as a copy of the shim, so
-/// `/proc/self/exe` leads here. Unlike a copy of the file, a mount shares its pages with all other shims.
+/// The detached read-only mount that one shim runs from. Every process of the container starts as a
+/// copy of the shim, so `/proc/self/exe` leads here. Unlike a copy of the file, a mount shares its
+/// pages with all other shims.
 #[derive(Debug)]
 pub(super) struct Executable(OwnedFd);
 
 impl Executable {
-    /// Forbids executing the file again. The shim must have answered, so that the kernel has finished loading it.
+    /// Forbids executing the file again. The shim must have answered, so that the kernel has
+    /// finished loading it.
     pub(super) fn seal(self) -> io::Result<()> {
         mount_setattr(self.0.as_fd(), false, libc::MOUNT_ATTR_NOEXEC, 0)?;
         // Closing makes the flags final, even for CAP_SYS_ADMIN. It waits for an RCU grace period.
@@ -44,8 +46,9 @@ pub(super) async fn launch(
     Ok((conn, child?, Executable(mount)))
 }
 
-/// Makes the shim process 1 of a PID namespace that encloses the container's. When the shim dies, the kernel kills every
-/// process in both. A parent-death signal is not enough: the kernel clears it when a program changes its user.
+/// Makes the shim process 1 of a PID namespace that encloses the container's. When the shim dies,
+/// the kernel kills every process in both. A parent-death signal is not enough: the kernel clears
+/// it when a program changes its user.
 async fn spawn_as_init(mut command: Command) -> io::Result<Child> {
     let runtime = tokio::runtime::Handle::current();
     let (sender, spawned) = tokio::sync::oneshot::channel();
@@ -54,7 +57,8 @@ async fn spawn_as_init(mut command: Command) -> io::Result<Child> {
         let child = unshare(CloneFlags::CLONE_NEWPID)
             .map_err(io::Error::from)
             .and_then(|()| command.spawn());
-        // `command` holds a copy of the shim's end of the socket. While that is open, the shim's death would go unnoticed.
+        // `command` holds a copy of the shim's end of the socket. While that is open, the shim's
+        // death would go unnoticed.
         drop(command);
         // Without a receiver the connection is closed too, and the shim exits.
         drop(sender.send(child));

@@ -1,4 +1,5 @@
-//! Distinguishes a dead shim from one that is silent or not understood. Only a dead shim's container is given up.
+//! Distinguishes a dead shim from one that is silent or not understood. Only a dead shim's
+//! container is given up.
 
 use super::conn::Conn;
 use super::{Existing, ShimError, ShimHandle, processes, recover};
@@ -11,7 +12,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// How long a request may take before the shim is asked for its status, and how long that answer may take.
+/// How long a request may take before the shim is asked for its status, and how long that answer
+/// may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long one shim may delay the daemon's start. A slower one is asked again in the background.
@@ -37,8 +39,9 @@ impl EndWatch {
 impl ShimHandle {
     /// Finds the state of a bundle's shim after the daemon that spawned it is gone.
     ///
-    /// A container whose shim died without a record is [`Existing::Lost`]; its remains (processes, cgroups) are
-    /// removed before this returns. Records of an earlier boot never match a living process.
+    /// A container whose shim died without a record is [`Existing::Lost`]; its remains (processes,
+    /// cgroups) are removed before this returns. Records of an earlier boot never match a living
+    /// process.
     ///
     /// # Errors
     /// When records can't be read, or remains can't be removed.
@@ -69,7 +72,8 @@ impl ShimHandle {
         Ok(exit.map_or(Existing::Lost, Existing::Exited))
     }
 
-    /// Starts a wait for the container's exit. Returns `None` if the shim is gone or can't be controlled.
+    /// Starts a wait for the container's exit. Returns `None` if the shim is gone or can't be
+    /// controlled.
     pub async fn watch_end(&self) -> Option<EndWatch> {
         if self.inner.fault.borrow().is_some() {
             return None;
@@ -80,16 +84,18 @@ impl ShimHandle {
         Some(EndWatch(conn))
     }
 
-    /// Why the shim can't be controlled, if so. [`ShimHandle::wait`] clears it when the shim answers again.
+    /// Why the shim can't be controlled, if so. [`ShimHandle::wait`] clears it when the shim
+    /// answers again.
     pub fn fault(&self) -> watch::Receiver<Option<String>> {
         self.inner.fault.subscribe()
     }
 
-    /// Waits until the container has ended. If the shim dies, this empties and removes the control groups first.
+    /// Waits until the container has ended. If the shim dies, this empties and removes the control
+    /// groups first.
     ///
     /// # Errors
-    /// [`ShimError::Lost`] when the shim died without an exit record. After [`ShimError::Io`] the container may still
-    /// have processes.
+    /// [`ShimError::Lost`] when the shim died without an exit record. After [`ShimError::Io`] the
+    /// container may still have processes.
     pub async fn wait(&self) -> Result<Exit, ShimError> {
         let bundle = self.bundle();
         let mut fault = self.fault();
@@ -174,7 +180,8 @@ impl ShimHandle {
         }
     }
 
-    /// Sends a request that must end the container. Without a working shim, the kernel is asked instead.
+    /// Sends a request that must end the container. Without a working shim, the kernel is asked
+    /// instead.
     pub(super) async fn enforce(&self, request: &Request) -> Result<(), ShimError> {
         if self.inner.fault.borrow().is_none() {
             match self.done(request).await {

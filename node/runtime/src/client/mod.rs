@@ -1,7 +1,7 @@
 //! The daemon's side of a shim: spawn one, find one again, and ask it.
 //!
-//! A handle holds no essential state: everything can be queried from the shim again, so a daemon may die and the next
-//! one carries on.
+//! A handle holds no essential state: everything can be queried from the shim again, so a daemon
+//! may die and the next one carries on.
 
 mod attach;
 mod conn;
@@ -56,12 +56,13 @@ impl SpawnOptions {
 /// The state in which a bundle's container was found.
 #[derive(Debug)]
 pub enum Existing {
-    /// The shim is alive; the container may run, wait for its start, or be over and not yet collected.
-    /// The shim may be uncontrollable: see [`ShimHandle::fault`].
+    /// The shim is alive; the container may run, wait for its start, or be over and not yet
+    /// collected. The shim may be uncontrollable: see [`ShimHandle::fault`].
     Alive(ShimHandle),
     /// The shim is gone, and has left a record of how the container ended.
     Exited(Exit),
-    /// The shim died without a record: killed, or the machine was rebooted. Nothing of it runs any more.
+    /// The shim died without a record: killed, or the machine was rebooted. Nothing of it runs any
+    /// more.
     Lost,
     /// No shim ever ran here.
     Absent,
@@ -78,8 +79,8 @@ struct Inner {
     bundle: Bundle,
     shim_pid: u32,
     init_pid: u32,
-    /// The connection for short requests. Taken out while a request is on its way, so that a cancelled request
-    /// drops it instead of leaving half an answer for the next one.
+    /// The connection for short requests. Taken out while a request is on its way, so that a
+    /// cancelled request drops it instead of leaving half an answer for the next one.
     control: Mutex<Option<Conn>>,
     fault: watch::Sender<Option<String>>,
     /// The container was killed together with its shim, which left no exit record.
@@ -88,7 +89,8 @@ struct Inner {
     frozen_until: watch::Sender<Option<Instant>>,
 }
 
-/// A shim that has made nothing yet, and waits for its bundle. It exits when this is dropped, or the daemon dies.
+/// A shim that has made nothing yet, and waits for its bundle. It exits when this is dropped, or
+/// the daemon dies.
 #[derive(Debug)]
 pub struct IdleShim {
     options: SpawnOptions,
@@ -98,10 +100,11 @@ pub struct IdleShim {
 }
 
 impl IdleShim {
-    /// Starts a shim, so that the kernel loads it while the bundle is written. The directory must exist.
+    /// Starts a shim, so that the kernel loads it while the bundle is written. The directory must
+    /// exist.
     ///
-    /// `new_pid_namespace` says whether the container will have one. Then the shim gets one too; otherwise it must not,
-    /// because a process can only join a PID namespace below its own.
+    /// `new_pid_namespace` says whether the container will have one. Then the shim gets one too;
+    /// otherwise it must not, because a process can only join a PID namespace below its own.
     ///
     /// # Errors
     /// The bundle has a shim, or the program can't be started.
@@ -115,11 +118,12 @@ impl IdleShim {
         }
     }
 
-    /// Makes the container of the bundle up to, but not including, its first instruction: the namespaces exist and
-    /// [`ShimHandle::pid`] is known.
+    /// Makes the container of the bundle up to, but not including, its first instruction: the
+    /// namespaces exist and [`ShimHandle::pid`] is known.
     ///
     /// # Errors
-    /// [`ShimError::Setup`] names the stage that failed; nothing remains of a container that failed.
+    /// [`ShimError::Setup`] names the stage that failed; nothing remains of a container that
+    /// failed.
     pub async fn create(self) -> Result<ShimHandle, ShimError> {
         let Self { options, mut conn, mut child, executable } = self;
         let bundle = Bundle::new(&options.bundle);
@@ -215,8 +219,8 @@ impl ShimHandle {
     /// Lets the program run. Returns when it was executed, or with the reason why not.
     ///
     /// # Errors
-    /// [`StartError::Failed`] when the program can't be executed; the container is then over (its exit record has
-    /// the same code) and wants [`ShimHandle::delete`].
+    /// [`StartError::Failed`] when the program can't be executed; the container is then over (its
+    /// exit record has the same code) and wants [`ShimHandle::delete`].
     pub async fn start(&self) -> Result<(), StartError> {
         Ok(self.done(&Request::Start).await?)
     }
@@ -275,8 +279,8 @@ impl ShimHandle {
         Ok(matches!(phase, Phase::Running | Phase::Paused | Phase::Starting))
     }
 
-    /// Runs another process in the container: same namespaces, cgroup, seccomp filter; capabilities, user and
-    /// environment from `spec`.
+    /// Runs another process in the container: same namespaces, cgroup, seccomp filter;
+    /// capabilities, user and environment from `spec`.
     ///
     /// # Errors
     /// [`ShimError::Setup`] when it can't be executed.
@@ -330,8 +334,9 @@ impl ShimHandle {
         self.done(&Request::Update { resources }).await
     }
 
-    /// Removes everything that the shim made (cgroups, socket, run files), and ends it. The container must be over,
-    /// unless `force` kills it first. Returns when the shim process is gone; its exit record is gone too.
+    /// Removes everything that the shim made (cgroups, socket, run files), and ends it. The
+    /// container must be over, unless `force` kills it first. Returns when the shim process is
+    /// gone; its exit record is gone too.
     ///
     /// # Errors
     /// [`ShimError::WrongState`] when the container still runs.

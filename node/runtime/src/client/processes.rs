@@ -45,8 +45,9 @@ pub(super) fn living(bundle: &Bundle) -> io::Result<Option<StateRecord>> {
 }
 
 impl Bundle {
-    /// Whether the container's first process, `pid`, has ended. If it has not, what was opened under `/proc/PID` before
-    /// this call belongs to the container, and not to a later process with that id.
+    /// Whether the container's first process, `pid`, has ended. If it has not, what was opened
+    /// under `/proc/PID` before this call belongs to the container, and not to a later process with
+    /// that id.
     ///
     /// # Errors
     /// The shim's record or `/proc` can't be read.
@@ -102,7 +103,8 @@ impl Stat {
     }
 }
 
-/// Reads a file in `/proc/PID`, as empty if the process is gone. Other errors, such as `EMFILE`, don't prove that.
+/// Reads a file in `/proc/PID`, as empty if the process is gone. Other errors, such as `EMFILE`,
+/// don't prove that.
 fn read_proc(pid: u32, file: &str) -> io::Result<Vec<u8>> {
     match fs::read(format!("/proc/{pid}/{file}")) {
         Err(err) if matches!(err.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => Ok(vec![]),
@@ -151,7 +153,8 @@ impl RunningBundle {
         }
     }
 
-    /// Whether its first process is certainly gone. The kernel ends all others of its namespace before that.
+    /// Whether its first process is certainly gone. The kernel ends all others of its namespace
+    /// before that.
     pub fn has_ended(&self) -> bool {
         Stat::read(self.pid)
             .is_ok_and(|stat| stat.is_none_or(|stat| stat.start_ticks != self.start_ticks))

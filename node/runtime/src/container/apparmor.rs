@@ -1,4 +1,5 @@
-//! Asks the kernel to confine the next program with an AppArmor profile. Profiles are never loaded here.
+//! Asks the kernel to confine the next program with an AppArmor profile. Profiles are never loaded
+//! here.
 
 use crate::{Failure, Stage};
 use nix::errno::Errno;
@@ -21,7 +22,8 @@ fn failed(name: &str, errno: Errno) -> Failure {
     Failure::os(Stage::Kernel, what, errno as i32)
 }
 
-/// Both constructors must run while `/proc` is the host's, because a container could forge the file.
+/// Both constructors must run while `/proc` is the host's, because a container could forge the
+/// file.
 impl<'a> Transition<'a> {
     /// Confines the next program that is executed. Children inherit the request.
     pub(super) fn at_exec(process: &'a Process) -> Result<Self, Failure> {

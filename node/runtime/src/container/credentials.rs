@@ -34,7 +34,8 @@ pub(super) fn become_root() -> Result<(), Failure> {
     nix::unistd::setresuid(root, root, root).map_err(|e| failed("become user 0", e))
 }
 
-/// Gives pipes and terminals to the user, so that it can reopen `/dev/stdout`. `/dev/null` stays root's.
+/// Gives pipes and terminals to the user, so that it can reopen `/dev/stdout`. `/dev/null` stays
+/// root's.
 pub(super) fn own_streams(user: u32) -> Result<(), Failure> {
     if user == 0 {
         return Ok(());
@@ -62,8 +63,8 @@ pub(super) fn make_directory(process: &Process) -> Result<(), Failure> {
     paths::find_or_create(cwd, Kind::Directory).map(drop).map_err(|errno| failed(what, errno))
 }
 
-/// Enters the working directory. Everything must be mounted: a directory stays below what is mounted on it later, so
-/// that one in `/proc/sys` would be writable.
+/// Enters the working directory. Everything must be mounted: a directory stays below what is
+/// mounted on it later, so that one in `/proc/sys` would be writable.
 pub(super) fn enter_directory(process: &Process) -> Result<(), Failure> {
     let cwd = process.cwd();
     paths::find(cwd)

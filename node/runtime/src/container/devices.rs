@@ -36,7 +36,8 @@ fn failed(what: &str, path: &Path, errno: Errno) -> Failure {
     Failure::os(Stage::Devices, format_args!("{what} `{}`", path.display()), errno as i32)
 }
 
-/// Copies of the host's nodes, taken before its root is gone: in a user namespace nodes can't be made.
+/// Copies of the host's nodes, taken before its root is gone: in a user namespace nodes can't be
+/// made.
 pub(super) struct HostNodes(Vec<(PathBuf, OwnedFd)>);
 
 impl HostNodes {

@@ -1,9 +1,11 @@
 //! Exec'ed processes and health checks. Each takes three processes:
 //!
-//! 1. The first joins the namespaces and drops its rights. It stays outside the PID namespace, so the container never
-//!    sees a process with the host's root, descriptors or capabilities. It forks the supervisor and exits.
-//! 2. The supervisor (`shoal-exec`) adopts the program's orphans, and kills and reaps them when the program ends.
-//!    Process 1 must not inherit them: most programs leave zombies, and PostgreSQL treats a killed child as a crash.
+//! 1. The first joins the namespaces and drops its rights. It stays outside the PID namespace, so
+//!    the container never sees a process with the host's root, descriptors or capabilities. It
+//!    forks the supervisor and exits.
+//! 2. The supervisor (`shoal-exec`) adopts the program's orphans, and kills and reaps them when the
+//!    program ends. Process 1 must not inherit them: most programs leave zombies, and PostgreSQL
+//!    treats a killed child as a crash.
 //! 3. The program.
 
 use super::program::{self, Prepared};
@@ -19,7 +21,8 @@ use oci_spec::runtime::Process;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::time::{Duration, Instant};
 
-/// Time for an orphan to become a daemon: daemon(3) calls setsid(2) only after its parent has exited.
+/// Time for an orphan to become a daemon: daemon(3) calls setsid(2) only after its parent has
+/// exited.
 const DETACH_GRACE: Duration = Duration::from_millis(500);
 const DETACH_PAUSE: Duration = Duration::from_millis(5);
 
@@ -101,7 +104,8 @@ fn fork_program(sync: &ChildSide, kill_daemons: bool) -> SysResult<()> {
     if let ForkResult::Parent { child } = unsafe { fork() }? {
         // These are all that are open. Older seccomp profiles refuse close_range(2).
         for fd in [0, 1, 2, sync.as_fd().as_raw_fd()] {
-            // SAFETY: the call takes an integer, and this process never returns to the descriptor's owner.
+            // SAFETY: the call takes an integer, and this process never returns to the descriptor's
+            // owner.
             unsafe { libc::close(fd) };
         }
         exit(supervise(child, kill_daemons));

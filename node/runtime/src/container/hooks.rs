@@ -1,7 +1,9 @@
-//! `createContainer` hooks: programs of the host that see the container's finished tree at the bundle's root path.
+//! `createContainer` hooks: programs of the host that see the container's finished tree at the
+//! bundle's root path.
 //!
-//! The tree is built after `pivot_root`, where no link leads to the host. For the hooks it moves into a copy of the
-//! host's mounts that was put aside before, and then becomes the root a second time.
+//! The tree is built after `pivot_root`, where no link leads to the host. For the hooks it moves
+//! into a copy of the host's mounts that was put aside before, and then becomes the root a second
+//! time.
 
 use super::sys::{move_mount, open_tree, setns};
 use super::{paths, rootfs};
@@ -80,7 +82,8 @@ struct HookState<'a> {
     annotations: Option<&'a std::collections::HashMap<String, String>>,
 }
 
-/// The hook runs in the host's `/` with only its own variables: the image must not choose its libraries.
+/// The hook runs in the host's `/` with only its own variables: the image must not choose its
+/// libraries.
 fn run_one(hook: &Hook, state: &str) -> io::Result<()> {
     let file = || memfd_create(c"hook", MFdFlags::MFD_CLOEXEC).map(File::from);
     let input = file()?;

@@ -77,11 +77,12 @@ pub(crate) fn spawn_init(context: &InitContext<'_>, stdio: ChildStdio) -> Result
     let mut back = Vec::new();
     for namespace in namespaces {
         match namespace.path() {
-            // The process enters this namespace itself once it is in its control groups, which become its root.
+            // The process enters this namespace itself once it is in its control groups, which
+            // become its root.
             None if namespace.typ() == LinuxNamespaceType::Cgroup => {}
             None => fresh |= flag(namespace.typ()) as u64,
-            // The shim joins the namespace for the clone, and then returns. Joining later would need rights over the
-            // namespace that a process in a new user namespace lacks.
+            // The shim joins the namespace for the clone, and then returns. Joining later would
+            // need rights over the namespace that a process in a new user namespace lacks.
             Some(path) => {
                 back.push(join(namespace.typ(), path)?);
             }
@@ -105,7 +106,8 @@ pub(crate) fn spawn_init(context: &InitContext<'_>, stdio: ChildStdio) -> Result
     }
 }
 
-/// Enters the namespace at `path`, and returns the descriptor and flag that lead back to the current one.
+/// Enters the namespace at `path`, and returns the descriptor and flag that lead back to the
+/// current one.
 fn join(kind: LinuxNamespaceType, path: &Path) -> Result<(OwnedFd, i32), Failure> {
     let failed = |error: &std::io::Error| {
         let what = format!("join the {kind} namespace `{}`", path.display());
@@ -143,8 +145,8 @@ fn run(context: &InitContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Result
     set_names(context.spec)?;
     // The image's own `/dev/null` is not to be relied on.
     let null = devices::open_null()?;
-    // The process 1 of `--init` executes no program, so it enters the profile itself. Otherwise the container's
-    // processes could not signal it.
+    // The process 1 of `--init` executes no program, so it enters the profile itself. Otherwise the
+    // container's processes could not signal it.
     let (at_exec, at_once) = if context.shim.init {
         (None, Some(Transition::at_once(process)?))
     } else {
@@ -223,7 +225,8 @@ fn build_root(
     };
     let own_groups = context.cgroup.dirs();
     if !cgroup_namespace {
-        // Without a cgroup namespace, the container's own groups are bind-mounted, so they must exist by now.
+        // Without a cgroup namespace, the container's own groups are bind-mounted, so they must
+        // exist by now.
         wait_placed()?;
     }
     let prepared = mounts::prepare(
@@ -258,7 +261,8 @@ fn build_root(
     Ok(system)
 }
 
-/// Waits until the shim has made our control groups, enters them, and makes them the root of a new namespace.
+/// Waits until the shim has made our control groups, enters them, and makes them the root of a new
+/// namespace.
 fn enter_cgroup_namespace(sync: &ChildSide, fresh: bool) -> Result<(), Failure> {
     sync.enter_groups()
         .map_err(|e| Failure::os(Stage::Cgroup, "enter the control groups", e as i32))?;

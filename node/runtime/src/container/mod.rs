@@ -1,7 +1,8 @@
 //! Making a container: the code that runs between the clone and the program's first instruction.
 //!
-//! The shim calls [`spawn_init`] and [`spawn_exec`]; both clone a process that reports over its [`Sync`] socket:
-//! first the terminal, then "ready" or a failure. The socket closes at execution, which is how success is seen.
+//! The shim calls [`spawn_init`] and [`spawn_exec`]; both clone a process that reports over its
+//! [`Sync`] socket: first the terminal, then "ready" or a failure. The socket closes at execution,
+//! which is how success is seen.
 
 mod apparmor;
 mod credentials;
@@ -36,7 +37,8 @@ use std::os::fd::OwnedFd;
 pub(crate) enum ChildStdio {
     /// The three descriptors that it gets.
     Pipes(OwnedFd, OwnedFd, OwnedFd),
-    /// A new terminal of the container, with its size (columns, rows); the shim gets the other side.
+    /// A new terminal of the container, with its size (columns, rows); the shim gets the other
+    /// side.
     Terminal(Option<(u16, u16)>),
 }
 

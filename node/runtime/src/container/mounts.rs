@@ -1,5 +1,6 @@
-//! The entries of `mounts`. Sources are opened before the root changes; mount points are found and made after it, when
-//! the container's own root is all there is: no link in an image leads out of it.
+//! The entries of `mounts`. Sources are opened before the root changes; mount points are found and
+//! made after it, when the container's own root is all there is: no link in an image leads out of
+//! it.
 
 use super::paths;
 use super::remap::Remap;
@@ -117,7 +118,8 @@ enum MountContent {
     Cgroup(Vec<CgroupTree>),
 }
 
-/// One hierarchy for `/sys/fs/cgroup`: its name there and, without a cgroup namespace, the container's own part.
+/// One hierarchy for `/sys/fs/cgroup`: its name there and, without a cgroup namespace, the
+/// container's own part.
 struct CgroupTree {
     name: &'static str,
     /// Controllers that share a hierarchy (`cpu,cpuacct`) can only be mounted together.
@@ -129,8 +131,8 @@ fn failed(what: impl std::fmt::Display, errno: Errno) -> Failure {
     Failure::os(Stage::Mounts, what, errno as i32)
 }
 
-/// Opens the sources of shared and slave binds, by position. Must run before this namespace is cut off from the host's:
-/// these copies then stay linked to the host, and nothing else does.
+/// Opens the sources of shared and slave binds, by position. Must run before this namespace is cut
+/// off from the host's: these copies then stay linked to the host, and nothing else does.
 pub(super) fn open_linked(
     mounts: &[Mount],
     remap: Option<&Remap>,
@@ -142,7 +144,8 @@ pub(super) fn open_linked(
         let Some(source) = mount.source().as_ref().filter(|_| linked) else { return Ok(None) };
         let tree = open_source(source, &options, remap)?;
         if flags.contains(MsFlags::MS_SLAVE) {
-            // The mounts below the source are included, so that nothing propagates back to the host.
+            // The mounts below the source are included, so that nothing propagates back to the
+            // host.
             set_propagation(tree.as_fd(), flags | MsFlags::MS_REC).map_err(|errno| {
                 failed(format_args!("make `{}` a slave", source.display()), errno)
             })?;
@@ -180,7 +183,8 @@ pub(super) fn prepare(
         } else if kind == "cgroup" || kind == "cgroup2" {
             MountContent::Cgroup(cgroup_trees(layout, own_cgroups, cgroup_namespace)?)
         } else if kind == "proc" || kind == "sysfs" {
-            // In a user namespace, the kernel only allows these file systems while another of their kind is visible.
+            // In a user namespace, the kernel only allows these file systems while another of their
+            // kind is visible.
             let tree = new_mount(&kind, &kind, &options.data, options.set)
                 .map_err(|errno| failed(format_args!("create the file system `{kind}`"), errno))?;
             MountContent::Tree(tree)
@@ -224,12 +228,14 @@ fn open_source(
     Ok(tree)
 }
 
-/// Opens `subpath` inside `base` with `O_PATH`. Containers may change every part of it at any moment.
+/// Opens `subpath` inside `base` with `O_PATH`. Containers may change every part of it at any
+/// moment.
 ///
 /// # Errors
 /// When it is missing, or leads out of `base`.
 pub fn open_subpath(base: &Path, subpath: &Path) -> Result<OwnedFd, Failure> {
-    /// How often the lookup is tried. The kernel gives up on a `..` if anything is renamed meanwhile.
+    /// How often the lookup is tried. The kernel gives up on a `..` if anything is renamed
+    /// meanwhile.
     const ATTEMPTS_MAX: usize = 1000;
     let opened = paths::find(base).and_then(|base| {
         let open = || paths::open_at(&base, subpath, OFlag::O_PATH, ResolveFlag::RESOLVE_BENEATH);
@@ -247,8 +253,8 @@ pub fn open_subpath(base: &Path, subpath: &Path) -> Result<OwnedFd, Failure> {
     })
 }
 
-/// Splits `/proc/PID/root/PATH` into the process' directory and the path as the process sees it. The directory may also
-/// be one that is held open, `/proc/PID/fd/N`.
+/// Splits `/proc/PID/root/PATH` into the process' directory and the path as the process sees it.
+/// The directory may also be one that is held open, `/proc/PID/fd/N`.
 fn inside_process(source: &Path) -> Option<(PathBuf, PathBuf)> {
     let (process, path) = source.to_str()?.strip_prefix("/proc/")?.split_once("/root")?;
     let is_number = |text: &str| text.parse::<u32>().is_ok();
@@ -257,7 +263,8 @@ fn inside_process(source: &Path) -> Option<(PathBuf, PathBuf)> {
     (is_process && is_root).then(|| (Path::new("/proc").join(process), Path::new("/").join(path)))
 }
 
-/// Runs `work` in another process's mount namespace, as the kernel only copies mounts of the caller's namespace.
+/// Runs `work` in another process's mount namespace, as the kernel only copies mounts of the
+/// caller's namespace.
 fn in_mounts_of<T>(process: &Path, work: impl FnOnce() -> SysResult<T>) -> SysResult<T> {
     let open = |path: &Path| {
         File::open(path).map_err(|error| Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO)))

@@ -1,7 +1,9 @@
-//! Paths inside a container. The image controls them, and other containers may change them at any moment.
+//! Paths inside a container. The image controls them, and other containers may change them at any
+//! moment.
 //!
-//! A path is resolved once, to a descriptor, and all later work uses that descriptor. Magic links (`/proc/self/fd/N`,
-//! `/proc/PID/root`) are never followed: after `pivot_root` they are the only links that still lead to the host.
+//! A path is resolved once, to a descriptor, and all later work uses that descriptor. Magic links
+//! (`/proc/self/fd/N`, `/proc/PID/root`) are never followed: after `pivot_root` they are the only
+//! links that still lead to the host.
 
 use super::sys::SysResult;
 use nix::errno::Errno;
@@ -47,8 +49,9 @@ pub(super) fn open_at(
     openat2(dir, path, OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(resolve))
 }
 
-/// Finds `path`, creating it and its parents if needed. The target of a dangling link is created too: in many images
-/// `/var/run` and `/etc/resolv.conf` point to paths that only a running system has.
+/// Finds `path`, creating it and its parents if needed. The target of a dangling link is created
+/// too: in many images `/var/run` and `/etc/resolv.conf` point to paths that only a running system
+/// has.
 pub(super) fn find_or_create(path: &Path, kind: Kind) -> SysResult<OwnedFd> {
     let mut links_left = LINKS_MAX;
     create(path, kind, &mut links_left)

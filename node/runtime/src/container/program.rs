@@ -29,8 +29,8 @@ pub(super) fn set_stdio(
     }
 }
 
-/// Replaces the shim's name and command line in a copy that stays visible in the container. Must run while `/proc` is
-/// still the host's.
+/// Replaces the shim's name and command line in a copy that stays visible in the container. Must
+/// run while `/proc` is still the host's.
 pub(super) fn set_title(title: &CStr) -> Result<(), Failure> {
     /// `arg_start` and `arg_end` follow this many fields after the name; see proc_pid_stat(5).
     const FIELDS_BEFORE: usize = 45;
@@ -72,7 +72,8 @@ pub(super) fn report(sync: &ChildSide, message: &Message) -> Result<(), Failure>
     sync.send(message, &[]).map_err(|e| Failure::os(Stage::Exec, "report to the shim", e as i32))
 }
 
-/// Resets signals, which the program must not inherit from the shim, and makes this process die with the shim.
+/// Resets signals, which the program must not inherit from the shim, and makes this process die
+/// with the shim.
 pub(super) fn prepare_signals(sync: &ChildSide) -> Result<(), Failure> {
     let failed = |errno: Errno| Failure::os(Stage::Exec, "reset signals", errno as i32);
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None).map_err(failed)?;
@@ -84,8 +85,8 @@ pub(super) fn prepare_signals(sync: &ChildSide) -> Result<(), Failure> {
     die_with_shim(sync).map_err(failed)
 }
 
-/// Ties this process to the lifetime of the shim, which must still be alive. Its pid can't be used to check that,
-/// because in a new pid namespace it is always 0.
+/// Ties this process to the lifetime of the shim, which must still be alive. Its pid can't be used
+/// to check that, because in a new pid namespace it is always 0.
 pub(super) fn die_with_shim(sync: &ChildSide) -> Result<(), Errno> {
     nix::sys::prctl::set_pdeathsig(Some(nix::sys::signal::SIGKILL))?;
     if sync.is_connected() { Ok(()) } else { Err(Errno::EPIPE) }
@@ -125,8 +126,8 @@ impl<'a> Prepared<'a> {
         Ok(Self { process, seccomp, sync, args, env, path })
     }
 
-    /// Drops every right and descriptor that the program must not have, calls `fork`, and executes the program in the
-    /// process that returns from it.
+    /// Drops every right and descriptor that the program must not have, calls `fork`, and executes
+    /// the program in the process that returns from it.
     pub(super) fn execute(self, fork: impl FnOnce() -> Result<(), Failure>) -> ! {
         let result = self.confine().and_then(|()| fork());
         let Err(failure) = result.and_then(|()| self.replace_process());
@@ -134,7 +135,8 @@ impl<'a> Prepared<'a> {
     }
 
     fn confine(&self) -> Result<(), Failure> {
-        // Close-on-exec is too late: the program's path or its `#!` line may lead through `/proc/self/fd`.
+        // Close-on-exec is too late: the program's path or its `#!` line may lead through
+        // `/proc/self/fd`.
         // SAFETY: `execute` never returns to the owners.
         unsafe { sys::close_all_but(self.sync.as_fd()) }
             .map_err(|e| Failure::os(Stage::Exec, "close the shim's descriptors", e as i32))?;

@@ -1,8 +1,8 @@
 //! `docker run --init`: process 1 reaps orphans, passes signals on, and ends as its child does.
 //!
-//! It is a copy of the process that made the container, not a program in it: nothing has to be mounted, and it has the
-//! program's own rights only. It is not dumpable, so that no process in the container can reach the shim's memory or
-//! file.
+//! It is a copy of the process that made the container, not a program in it: nothing has to be
+//! mounted, and it has the program's own rights only. It is not dumpable, so that no process in the
+//! container can reach the shim's memory or file.
 
 use crate::{Failure, Stage};
 use nix::errno::Errno;
@@ -10,7 +10,8 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, sigprocmask};
 use nix::unistd::{ForkResult, Pid, fork, setpgid};
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 
-/// Forks: the child returns and executes the program; the parent stays as process 1 and never returns.
+/// Forks: the child returns and executes the program; the parent stays as process 1 and never
+/// returns.
 pub(super) fn fork_program(sync: BorrowedFd<'_>) -> Result<(), Failure> {
     let failed = |what: &str, errno: Errno| Failure::os(Stage::Exec, what, errno as i32);
     nix::sys::prctl::set_dumpable(false).map_err(|e| failed("hide process 1", e))?;
@@ -26,7 +27,8 @@ pub(super) fn fork_program(sync: BorrowedFd<'_>) -> Result<(), Failure> {
         ForkResult::Child => {
             setpgid(Pid::from_raw(0), Pid::from_raw(0))
                 .map_err(|e| failed("start a process group", e))?;
-            // With a terminal the program must be in the foreground to read; without one this fails, harmlessly.
+            // With a terminal the program must be in the foreground to read; without one this
+            // fails, harmlessly.
             // SAFETY: the call takes integers. SIGTTOU, which it may raise, is blocked.
             if unsafe { libc::tcsetpgrp(0, libc::getpgrp()) } < 0 && Errno::last() == Errno::EIO {
                 return Err(failed("take the terminal", Errno::EIO));
@@ -37,8 +39,8 @@ pub(super) fn fork_program(sync: BorrowedFd<'_>) -> Result<(), Failure> {
         }
         ForkResult::Parent { child } => {
             // The shim sees the program executed when the last copy of the socket closes.
-            // SAFETY: the call takes integers; no destructor of a closed descriptor will run, since this process
-            // never returns from here.
+            // SAFETY: the call takes integers; no destructor of a closed descriptor will run, since
+            // this process never returns from here.
             unsafe { libc::close(sync.as_raw_fd()) };
             reap(child, &all)
         }

@@ -1,7 +1,8 @@
-//! A remapped container: its first process mounts as the host's root, and only then enters the user namespace.
+//! A remapped container: its first process mounts as the host's root, and only then enters the user
+//! namespace.
 //!
-//! Layers and volumes are idmapped mounts, so their files keep the container's own ids on disk. The user namespace is
-//! the one that owns the container's network namespace.
+//! Layers and volumes are idmapped mounts, so their files keep the container's own ids on disk. The
+//! user namespace is the one that owns the container's network namespace.
 
 use super::sys::{SysResult, move_mount, open_tree, owned, set_id_map, setns};
 use super::{ChildStdio, credentials, paths};
@@ -42,7 +43,8 @@ impl Remap {
         })
     }
 
-    /// Covers each layer with a shifted mount of itself. The writable layer and its work directory need one mount.
+    /// Covers each layer with a shifted mount of itself. The writable layer and its work directory
+    /// need one mount.
     pub(super) fn shift_layers(&self, rootfs: &Rootfs) -> Result<(), Failure> {
         let Rootfs::Overlay { lower, upper, .. } = rootfs else { return Ok(()) };
         for layer in lower.iter().map(PathBuf::as_path).chain(upper.parent()) {
@@ -55,8 +57,8 @@ impl Remap {
         Ok(())
     }
 
-    /// Gives up the host's root. The container gets copies of its mount and UTS namespaces that it owns. The kernel
-    /// locks the mounts in the copy, so even `CAP_SYS_ADMIN` lifts no mask.
+    /// Gives up the host's root. The container gets copies of its mount and UTS namespaces that it
+    /// owns. The kernel locks the mounts in the copy, so even `CAP_SYS_ADMIN` lifts no mask.
     pub(super) fn enter(self, own_namespaces: i32) -> Result<(), Failure> {
         setns(self.0.as_fd(), libc::CLONE_NEWUSER).map_err(failed("enter the user namespace"))?;
         credentials::become_root()?;
@@ -71,7 +73,8 @@ fn owner_of_network() -> SysResult<OwnedFd> {
     owned(unsafe { libc::ioctl(network.as_raw_fd(), libc::NS_GET_USERNS) }.into())
 }
 
-/// Lets mapped users reopen `/dev/stdout`. A pipe has no path: only a process that may trace its holder reaches it.
+/// Lets mapped users reopen `/dev/stdout`. A pipe has no path: only a process that may trace its
+/// holder reaches it.
 pub(super) fn share_pipes(stdio: &ChildStdio) -> Result<(), Failure> {
     let ChildStdio::Pipes(input, output, errors) = stdio else { return Ok(()) };
     for stream in [input, output, errors] {

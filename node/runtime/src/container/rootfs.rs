@@ -19,13 +19,15 @@ fn failed(what: impl std::fmt::Display, errno: Errno) -> Failure {
     Failure::os(Stage::Rootfs, what, errno as i32)
 }
 
-/// Cuts this namespace off from the host's mounts, as `propagation` (`linux.rootfsPropagation`) says.
+/// Cuts this namespace off from the host's mounts, as `propagation` (`linux.rootfsPropagation`)
+/// says.
 pub(super) fn isolate(propagation: Option<&str>, root: &Path) -> Result<(), Failure> {
     let flags = match propagation {
         None | Some("" | "private" | "rprivate") => MsFlags::MS_PRIVATE | MsFlags::MS_REC,
         Some("slave" | "rslave") => MsFlags::MS_SLAVE | MsFlags::MS_REC,
-        // Mounts may go out to the host, so only the parent mount of the root file system is cut off: pivot_root(2)
-        // fails with EINVAL while the parent mount is shared, and the root mount would show up there.
+        // Mounts may go out to the host, so only the parent mount of the root file system is cut
+        // off: pivot_root(2) fails with EINVAL while the parent mount is shared, and the root mount
+        // would show up there.
         Some("shared" | "rshared") => {
             let parent = mount_point_of(root)?;
             return change(&parent, MsFlags::MS_PRIVATE);
@@ -89,8 +91,8 @@ pub(super) fn mount_root(shim: &ShimSpec, target: &Path) -> Result<(), Failure> 
     }
 }
 
-/// A volatile mount leaves a mark that forbids mounting again, for example on a restart. The kernel's overlayfs.rst
-/// allows its removal where the layer is not used after a crash.
+/// A volatile mount leaves a mark that forbids mounting again, for example on a restart. The
+/// kernel's overlayfs.rst allows its removal where the layer is not used after a crash.
 fn allow_next_mount(work: &Path) -> Result<(), Failure> {
     let mark = work.join("work/incompat/volatile");
     fs::remove_file(mark.join("dirty")).and_then(|()| fs::remove_dir(&mark)).map_err(|error| {
@@ -130,7 +132,8 @@ fn mount_overlay(
     mount_overlay_by_descriptors(prefix, lower, upper, work, target)
 }
 
-/// Names the layers by descriptors: those are short and have no separators. Only newer kernels take layer after layer.
+/// Names the layers by descriptors: those are short and have no separators. Only newer kernels take
+/// layer after layer.
 fn mount_overlay_by_descriptors(
     prefix: &str,
     lower: &[PathBuf],
@@ -156,8 +159,8 @@ fn mount_overlay_by_descriptors(
     mounted
 }
 
-/// Makes `target` the root and lets go of the old one. From here on no path leads to the host's files: sources of
-/// mounts must have been opened before.
+/// Makes `target` the root and lets go of the old one. From here on no path leads to the host's
+/// files: sources of mounts must have been opened before.
 pub(super) fn pivot(target: &Path) -> Result<(), Failure> {
     let flags = OFlag::O_DIRECTORY | OFlag::O_PATH | OFlag::O_CLOEXEC;
     let old = open("/", flags, Mode::empty()).map_err(|errno| failed("open `/`", errno))?;

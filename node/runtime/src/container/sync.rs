@@ -25,8 +25,8 @@ const FDS_MAX: usize = 8;
 pub(crate) enum Message {
     /// Shim: users are mapped.
     Mapped,
-    /// Shim: the control groups exist. Carries the files that the process uses to enter them; none if it was created
-    /// inside them.
+    /// Shim: the control groups exist. Carries the files that the process uses to enter them; none
+    /// if it was created inside them.
     Placed,
     /// Child: here is the terminal (a descriptor comes along).
     Terminal,
@@ -100,7 +100,8 @@ impl ChildSide {
         }
     }
 
-    /// Whether the shim still has its end. A death of the shim from before [`die_with_shim`] is seen by this alone.
+    /// Whether the shim still has its end. A death of the shim from before [`die_with_shim`] is
+    /// seen by this alone.
     ///
     /// [`die_with_shim`]: super::program::die_with_shim
     pub(super) fn is_connected(&self) -> bool {
@@ -117,8 +118,9 @@ impl ChildSide {
     /// Waits for the control groups and enters them.
     pub(super) fn enter_groups(&self) -> SysResult<()> {
         for entrance in self.expect(&Message::Placed)? {
-            // "0" is the writer itself. The kernel moves a single task that moves itself without a lock over all
-            // processes of the machine, for which it would have to wait many milliseconds.
+            // "0" is the writer itself. The kernel moves a single task that moves itself without a
+            // lock over all processes of the machine, for which it would have to wait many
+            // milliseconds.
             nix::unistd::write(&entrance, b"0")?;
         }
         Ok(())
@@ -154,8 +156,8 @@ fn recv(socket: &OwnedFd, flags: MsgFlags) -> SysResult<Option<(Message, Vec<Own
     let flags = flags | MsgFlags::MSG_CMSG_CLOEXEC;
     let received = loop {
         match recvmsg::<UnixAddr>(socket.as_raw_fd(), &mut slices, Some(&mut space), flags) {
-            // The kernel reports once that the peer closed with unread data. The messages that it sent before closing
-            // follow.
+            // The kernel reports once that the peer closed with unread data. The messages that it
+            // sent before closing follow.
             Err(Errno::EINTR | Errno::ECONNRESET) => {}
             other => break other?,
         }

@@ -20,7 +20,8 @@ pub(crate) type SysResult<T> = Result<T, Errno>;
 
 pub(super) fn owned(raw: libc::c_long) -> SysResult<OwnedFd> {
     let raw = Errno::result(raw)?;
-    // SAFETY: callers pass the result of a system call that creates a descriptor; nothing else owns it.
+    // SAFETY: callers pass the result of a system call that creates a descriptor; nothing else owns
+    // it.
     Ok(unsafe { OwnedFd::from_raw_fd(raw as RawFd) })
 }
 
@@ -30,7 +31,8 @@ pub(super) enum Cloned {
     Parent { pid: i32, pidfd: OwnedFd },
 }
 
-/// Clones this process, like fork, with `namespaces` new, into the control group `birth_group` (v2 only).
+/// Clones this process, like fork, with `namespaces` new, into the control group `birth_group` (v2
+/// only).
 ///
 /// # Safety
 /// The process must have one thread only: the child may then run any code.
@@ -48,8 +50,9 @@ pub(super) unsafe fn clone_process(
         args.flags |= CLONE_INTO_CGROUP;
         args.cgroup = u64::from(group.as_raw_fd().unsigned_abs());
     }
-    // SAFETY: without a stack the child goes on with a copy of ours, as after fork; the caller promises that no
-    // other thread holds a lock. The kernel writes the descriptor before it returns to the parent.
+    // SAFETY: without a stack the child goes on with a copy of ours, as after fork; the caller
+    // promises that no other thread holds a lock. The kernel writes the descriptor before it
+    // returns to the parent.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &raw mut args, size_of_val(&args)) };
     match Errno::result(pid)? {
         0 => Ok(Cloned::Child),
@@ -99,8 +102,8 @@ pub(super) fn clone_tree(at: BorrowedFd<'_>, recursive: bool) -> SysResult<Owned
     owned(unsafe { libc::syscall(libc::SYS_open_tree, at.as_raw_fd(), c"".as_ptr(), flags) })
 }
 
-/// A detached read-only mount of one host file. Root in a container owns the host's files too, so any other handle on
-/// the file would allow `chmod` and `chown`.
+/// A detached read-only mount of one host file. Root in a container owns the host's files too, so
+/// any other handle on the file would allow `chmod` and `chown`.
 pub(crate) fn readonly_mount(path: &Path) -> SysResult<OwnedFd> {
     let tree = open_tree(path, false)?;
     mount_setattr(tree.as_fd(), false, libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NOSUID, 0)?;
@@ -109,8 +112,8 @@ pub(crate) fn readonly_mount(path: &Path) -> SysResult<OwnedFd> {
     Ok(tree)
 }
 
-/// A new mount of a file system of this `kind`, attached nowhere. `options` are its own, separated by commas;
-/// `attributes` are MOUNT_ATTR_* bits.
+/// A new mount of a file system of this `kind`, attached nowhere. `options` are its own, separated
+/// by commas; `attributes` are MOUNT_ATTR_* bits.
 pub(super) fn new_mount(
     kind: &str,
     source: &str,
@@ -228,7 +231,8 @@ pub(super) unsafe fn close_all_but(kept: BorrowedFd<'_>) -> SysResult<()> {
     Ok(())
 }
 
-/// Forks a sibling: the new process is a child of this process' parent. Returns its id, or `None` in the sibling.
+/// Forks a sibling: the new process is a child of this process' parent. Returns its id, or `None`
+/// in the sibling.
 ///
 /// # Safety
 /// The process must have only one thread.
@@ -253,7 +257,8 @@ pub(crate) struct Ended {
     pub(crate) signal: Option<i32>,
 }
 
-/// waitpid(2). The wrapper in `nix` reaps a child that a real-time signal killed, and then returns an error.
+/// waitpid(2). The wrapper in `nix` reaps a child that a real-time signal killed, and then returns
+/// an error.
 pub(crate) fn reap(pid: i32, flags: i32) -> Option<Ended> {
     let mut status = 0;
     // SAFETY: the call writes one integer, which outlives it.

@@ -1,6 +1,8 @@
-//! The container's `/proc`, `/sys` and `/dev`: their mount points, sysctls, masked and read-only paths.
+//! The container's `/proc`, `/sys` and `/dev`: their mount points, sysctls, masked and read-only
+//! paths.
 //!
-//! Protection is applied relative to the descriptor of the mount itself, so no link or later mount can redirect it.
+//! Protection is applied relative to the descriptor of the mount itself, so no link or later mount
+//! can redirect it.
 
 use super::paths::{self, Kind};
 use super::sys::{SysResult, clone_tree, mount_setattr, move_mount, new_mount};
@@ -62,7 +64,8 @@ impl SystemMounts {
         Ok(())
     }
 
-    /// Finds the mounts again after the tree was copied. They are mount points, which nobody can rename.
+    /// Finds the mounts again after the tree was copied. They are mount points, which nobody can
+    /// rename.
     pub(super) fn reopen(&mut self) -> Result<(), Failure> {
         for (name, mount) in &mut self.0 {
             *mount = paths::find_real(Path::new(name))
@@ -84,7 +87,8 @@ impl SystemMounts {
             .map_err(|e| Failure::os(Stage::Kernel, format!("set the sysctl `{key}`"), e as i32))
     }
 
-    /// Covers each path with an empty read-only directory or with `null`, a detached mount of the null device.
+    /// Covers each path with an empty read-only directory or with `null`, a detached mount of the
+    /// null device.
     pub(super) fn mask(&self, list: &[String], null: OwnedFd) -> Result<(), Failure> {
         // Cloning a cover costs less than a new mount. Older kernels clone only attached mounts.
         let mut directory = None::<OwnedFd>;
@@ -104,7 +108,8 @@ impl SystemMounts {
         })
     }
 
-    /// Must follow [`Self::mask`]: it covers each path with a copy that includes the masks below it.
+    /// Must follow [`Self::mask`]: it covers each path with a copy that includes the masks below
+    /// it.
     pub(super) fn make_readonly(&self, list: &[String]) -> Result<(), Failure> {
         self.protect(list, "write-protect", |target| {
             let tree = clone_tree(target.as_fd(), true)?;

@@ -1,6 +1,7 @@
 //! The files of one log: their names, their identity through renames, and their compression.
 //!
-//! A compressed file has the identity of its original in the gzip header, so readers keep their place.
+//! A compressed file has the identity of its original in the gzip header, so readers keep their
+//! place.
 
 use flate2::write::GzEncoder;
 use flate2::{Compression, GzBuilder};
@@ -16,7 +17,8 @@ const OLDER_FILES_MAX: u32 = 1000;
 /// The suffixes of a plain and a compressed file. While both exist, the plain one is used.
 const SUFFIXES: [&str; 2] = ["", ".gz"];
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// Name and length of our field in the gzip header (RFC 1952, section 2.3.1.1), and the offset of its value.
+/// Name and length of our field in the gzip header (RFC 1952, section 2.3.1.1), and the offset of
+/// its value.
 const ID_FIELD: [u8; 4] = [b'S', b'h', 16, 0];
 const ID_OFFSET: u64 = 16;
 
@@ -58,7 +60,8 @@ pub(super) fn unpack(file: &mut File, log: &Path) -> io::Result<()> {
     file.rewind()
 }
 
-/// The files of the log that are newer than the file `known`, oldest first; and that file, if it is still there.
+/// The files of the log that are newer than the file `known`, oldest first; and that file, if it is
+/// still there.
 pub(super) fn after(
     log: &Path,
     known: Option<FileId>,
@@ -111,7 +114,8 @@ fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Compresses the file `.1` in small steps, because the shim's only thread also keeps the fencing deadline.
+/// Compresses the file `.1` in small steps, because the shim's only thread also keeps the fencing
+/// deadline.
 #[derive(Debug)]
 pub(super) struct Packer {
     plain: File,

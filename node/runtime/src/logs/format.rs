@@ -42,7 +42,8 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// Whether the writer cut a long line here. The rest follows in records of the same stream and time.
+    /// Whether the writer cut a long line here. The rest follows in records of the same stream and
+    /// time.
     pub fn is_cut(&self) -> bool {
         // A cut moves back by up to three bytes to keep a character whole.
         self.line.len() + 3 >= super::PARTIAL_LINE_BYTES && !self.line.ends_with(b"\n")
@@ -72,7 +73,8 @@ pub(super) fn decode(line: &[u8]) -> Option<LogEntry> {
     })
 }
 
-/// Appends one record. `attrs` is `,"attrs":{…}` or empty. Bytes that are not UTF-8 become U+FFFD, as in docker.
+/// Appends one record. `attrs` is `,"attrs":{…}` or empty. Bytes that are not UTF-8 become U+FFFD,
+/// as in docker.
 pub(super) fn encode(
     out: &mut String,
     stream: StreamKind,

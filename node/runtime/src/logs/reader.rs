@@ -1,4 +1,5 @@
-//! The reader: every file of a log from the oldest to the newest, or only its end, and new lines as they arrive.
+//! The reader: every file of a log from the oldest to the newest, or only its end, and new lines as
+//! they arrive.
 
 use super::cursor::Cursor;
 use super::{LogEntry, StreamKind};
@@ -80,7 +81,8 @@ enum State {
     Idle(Cursor),
     Waiting(Cursor),
     Over,
-    /// This variant must be last, as serde numbers variants after a skipped one differently in each direction.
+    /// This variant must be last, as serde numbers variants after a skipped one differently in each
+    /// direction.
     #[serde(skip)]
     Reading(JoinHandle<(Cursor, io::Result<Vec<LogEntry>>)>),
 }
@@ -89,8 +91,8 @@ fn already_ended() -> watch::Receiver<bool> {
     watch::channel(true).1
 }
 
-/// Opens the log whose newest file is `path`. `ended` says when the container is over and nothing will be added; it
-/// only matters with `follow`. A log without files is empty.
+/// Opens the log whose newest file is `path`. `ended` says when the container is over and nothing
+/// will be added; it only matters with `follow`. A log without files is empty.
 ///
 /// # Errors
 /// When changes can't be watched. Errors of reading come from [`LogStream::next`].
@@ -159,7 +161,8 @@ impl LogStream {
         }
     }
 
-    /// An unpacked stream assumes that its container has ended. After this call, the returned sender decides that.
+    /// An unpacked stream assumes that its container has ended. After this call, the returned
+    /// sender decides that.
     pub fn resume(&mut self) -> watch::Sender<bool> {
         let sender = watch::Sender::new(false);
         self.ended = sender.subscribe();

@@ -1,5 +1,5 @@
-//! Finds the last lines of a log. A long line spans several records, possibly in several files and with records of
-//! the other stream in between.
+//! Finds the last lines of a log. A long line spans several records, possibly in several files and
+//! with records of the other stream in between.
 
 use super::format::decode;
 use shoal_model::Timestamp;
@@ -11,15 +11,15 @@ use std::os::unix::fs::FileExt as _;
 /// Bytes read at once: 64 KiB.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
-/// Maximum bytes of one record; a longer line is damage and is skipped. 1 MiB: a full partial line escapes to 96 KiB,
-/// the rest is for attributes.
+/// Maximum bytes of one record; a longer line is damage and is skipped. 1 MiB: a full partial line
+/// escapes to 96 KiB, the rest is for attributes.
 pub(super) const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// How much of the other stream is searched for an earlier piece of a line: 1 MiB.
 const GAP_BYTES_MAX: usize = 1 << 20;
 
-/// Keeps the files that hold the last `lines` lines and positions the first. Returns how many records of each stream
-/// must be skipped from there.
+/// Keeps the files that hold the last `lines` lines and positions the first. Returns how many
+/// records of each stream must be skipped from there.
 pub(super) fn seek(
     log: &std::path::Path,
     files: &mut VecDeque<File>,

@@ -1,7 +1,7 @@
 //! The writer: cuts output into lines, encodes them, and starts new files. Lives in the shim.
 //!
-//! It never fails the container: when the disk refuses, lines are lost and counted, and writing is tried again with
-//! the next output.
+//! It never fails the container: when the disk refuses, lines are lost and counted, and writing is
+//! tried again with the next output.
 
 use super::files::{self, Packer};
 use super::format::encode;
@@ -138,7 +138,8 @@ impl LogWriter {
     }
 }
 
-/// The length of `bytes` without an incomplete UTF-8 character at the end, which a record could not hold.
+/// The length of `bytes` without an incomplete UTF-8 character at the end, which a record could not
+/// hold.
 fn without_cut_character(bytes: &[u8]) -> usize {
     let end = &bytes[bytes.len().saturating_sub(3)..];
     bytes.len() - end.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len())
@@ -206,7 +207,8 @@ impl Target {
         (self.batch.len() - rest.len()) as u64
     }
 
-    /// Shifts `.1` to `.2` and so on and starts an empty file. When a rename fails, the old file is written on.
+    /// Shifts `.1` to `.2` and so on and starts an empty file. When a rename fails, the old file is
+    /// written on.
     fn rotate(&mut self) {
         self.packer = None;
         if files::shift(&self.path, self.max_files).is_err() {

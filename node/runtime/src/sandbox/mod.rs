@@ -1,7 +1,9 @@
-//! Confines a helper process of the node that handles hostile input, such as the proxy, restic or `btrfs receive`.
+//! Confines a helper process of the node that handles hostile input, such as the proxy, restic or
+//! `btrfs receive`.
 //!
-//! A [`Sandbox`] lists restrictions, and takes away only what it lists. All that needs memory is prepared while it is
-//! built. Entering it only makes system calls, so a child may do that between its fork and its program.
+//! A [`Sandbox`] lists restrictions, and takes away only what it lists. All that needs memory is
+//! prepared while it is built. Entering it only makes system calls, so a child may do that between
+//! its fork and its program.
 //!
 //! Containers don't use this module. Their confinement follows the OCI specification.
 
@@ -24,7 +26,8 @@ use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// The restrictions of one process. The order in which they are added does not matter, except among filters.
+/// The restrictions of one process. The order in which they are added does not matter, except among
+/// filters.
 ///
 /// It has no `Debug`, because the files of its root may hold credentials.
 #[derive(Default)]
@@ -68,7 +71,8 @@ impl Sandbox {
         Self { view: View::Own(root), ..self }
     }
 
-    /// Shows the process only its working directory. A process that keeps `CAP_SYS_CHROOT` could leave it.
+    /// Shows the process only its working directory. A process that keeps `CAP_SYS_CHROOT` could
+    /// leave it.
     pub fn root_in_working_directory(self) -> Self {
         Self { view: View::WorkingDirectory, ..self }
     }
@@ -90,33 +94,37 @@ impl Sandbox {
         Self { capabilities: Some(capabilities::bits(Some(&kept))), ..self }
     }
 
-    /// Runs the process with `id` as its user and its only group, and without capabilities. Other processes of that user
-    /// can't read its memory.
+    /// Runs the process with `id` as its user and its only group, and without capabilities. Other
+    /// processes of that user can't read its memory.
     pub fn user(self, id: u32) -> Self {
         Self { user_id: Some(id), ..self }
     }
 
-    /// Passes only the standard streams to the program. Whoever started the daemon may have left any file open.
+    /// Passes only the standard streams to the program. Whoever started the daemon may have left
+    /// any file open.
     pub fn without_inherited_files(self) -> Self {
         Self { closes_inherited_files: true, ..self }
     }
 
-    /// Has the kernel kill the child when the thread that starts it ends. This is only for [`Self::confine`].
+    /// Has the kernel kill the child when the thread that starts it ends. This is only for
+    /// [`Self::confine`].
     pub fn ends_with_parent(self) -> Self {
         Self { parent: Some(unistd::getpid()), ..self }
     }
 
-    /// Adds a filter for system calls, and keeps programs from gaining privileges. Filters are loaded last, in the order
-    /// in which they were added.
+    /// Adds a filter for system calls, and keeps programs from gaining privileges. Filters are
+    /// loaded last, in the order in which they were added.
     pub fn filter(mut self, filter: Filter) -> Self {
         self.filters.push(filter);
         self
     }
 
-    /// Confines the calling thread and its later children, for good. Limits and the user apply to the whole process.
+    /// Confines the calling thread and its later children, for good. Limits and the user apply to
+    /// the whole process.
     ///
     /// # Errors
-    /// A restriction could not be applied. Others may be in force, so the thread must not go on with its work.
+    /// A restriction could not be applied. Others may be in force, so the thread must not go on
+    /// with its work.
     pub fn enter(&self) -> io::Result<()> {
         self.apply().map_err(|err| match err {
             EnterError::System(err) => err,
@@ -127,7 +135,8 @@ impl Sandbox {
         })
     }
 
-    /// Makes the child of `command` enter the sandbox before it executes its program. If it can't, the spawn fails.
+    /// Makes the child of `command` enter the sandbox before it executes its program. If it can't,
+    /// the spawn fails.
     pub fn confine(self, command: &mut Command) {
         let enter = move || {
             self.apply().map_err(|err| match err {
@@ -136,7 +145,8 @@ impl Sandbox {
                 EnterError::StillPrivileged => Errno::EPERM.into(),
             })
         };
-        // SAFETY: the closure only makes system calls, with values that were allocated before the fork.
+        // SAFETY: the closure only makes system calls, with values that were allocated before the
+        // fork.
         unsafe { command.pre_exec(enter) };
     }
 

@@ -12,7 +12,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The new root is put together on top of this directory, which every machine has and no bind comes from.
+/// The new root is put together on top of this directory, which every machine has and no bind comes
+/// from.
 const STAGING_DIRECTORY: &CStr = c"/sys";
 const NONE: Option<&CStr> = None;
 const TMPFS: Option<&CStr> = Some(c"tmpfs");
@@ -23,7 +24,8 @@ const SEAL_PERIOD: Duration = Duration::from_millis(5);
 /// The major number of `/dev/null` and `/dev/urandom`.
 const MEMORY_DEVICES: u64 = 1;
 
-/// A file or a directory of the host that a sandbox sees. Devices and set-user-ID bits in it have no effect.
+/// A file or a directory of the host that a sandbox sees. Devices and set-user-ID bits in it have
+/// no effect.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Bind {
@@ -62,7 +64,8 @@ impl Bind {
     }
 }
 
-/// The files that a sandbox sees. It starts empty: without `/proc`, whose links lead to other roots, and without devices.
+/// The files that a sandbox sees. It starts empty: without `/proc`, whose links lead to other
+/// roots, and without devices.
 #[derive(Default)]
 pub struct Root {
     steps: Vec<Step>,
@@ -133,7 +136,8 @@ impl Root {
         existing.try_for_each(|path| self.bind(&Bind::new(path, path)))
     }
 
-    /// Adds a file that only root may read. It is in memory, where no process outside of the sandbox sees it.
+    /// Adds a file that only root may read. It is in memory, where no process outside of the
+    /// sandbox sees it.
     ///
     /// # Errors
     /// The path has a zero byte.
@@ -190,8 +194,8 @@ impl Root {
 
     /// Makes the mount of the working directory read-only.
     ///
-    /// The kernel refuses that while a file there is open for writing. A child that another thread has forked meanwhile
-    /// holds a copy of such a descriptor until it executes its program.
+    /// The kernel refuses that while a file there is open for writing. A child that another thread
+    /// has forked meanwhile holds a copy of such a descriptor until it executes its program.
     fn seal(&self) -> nix::Result<()> {
         let has_devices = self.steps.iter().any(|step| matches!(step, Step::Device { .. }));
         let mut flags = REMOUNT | MsFlags::MS_RDONLY;
@@ -234,8 +238,8 @@ impl Step {
                 let bind =
                     |from: &CStr, to: &CStr| mount(Some(from), to, NONE, MsFlags::MS_BIND, NONE);
                 bind(from, to)?;
-                // A mount point can't be renamed or removed. A second bind hides these mounts, because kernels before
-                // 5.18 refuse to clone data from one mount to another.
+                // A mount point can't be renamed or removed. A second bind hides these mounts,
+                // because kernels before 5.18 refuse to clone data from one mount to another.
                 if !pinned.is_empty() {
                     pinned.iter().try_for_each(|entry| bind(entry, entry))?;
                     bind(from, to)?;

@@ -1,6 +1,6 @@
-//! The system calls that every container may make, whatever its capabilities and arguments: those that ordinary
-//! programs need and that can't reach beyond its namespaces. Sorted by name; an architecture ignores the calls it
-//! lacks.
+//! The system calls that every container may make, whatever its capabilities and arguments: those
+//! that ordinary programs need and that can't reach beyond its namespaces. Sorted by name; an
+//! architecture ignores the calls it lacks.
 
 pub(super) const ALWAYS: &[&str] = &[
     "_llseek",

@@ -131,7 +131,8 @@ pub(crate) fn load(program: &Program) -> Result<(), Errno> {
         len: u16::try_from(program.code.len()).map_err(|_| Errno::E2BIG)?,
         filter: program.code.as_ptr().cast_mut(),
     };
-    // SAFETY: the header points to `len` instructions that outlive the call; the kernel copies them.
+    // SAFETY: the header points to `len` instructions that outlive the call; the kernel copies
+    // them.
     let result = unsafe {
         libc::syscall(
             libc::SYS_seccomp,
@@ -158,7 +159,8 @@ fn rules(profile: &LinuxSeccomp) -> Result<Vec<(&[String], Rule)>, SeccompError>
     Ok(rules)
 }
 
-/// The rules by number, and then in the profile's order. Names that the architecture lacks are skipped, as libseccomp does.
+/// The rules by number, and then in the profile's order. Names that the architecture lacks are
+/// skipped, as libseccomp does.
 fn numbered<'a>(
     rules: &'a [(&[String], Rule)],
     number: fn(&str) -> Option<u32>,
@@ -214,8 +216,8 @@ fn intervals(first: u32, rules: &[(u32, &Rule)], default: u32) -> Vec<(u32, Rang
     bounds
 }
 
-/// Numbers above every one in the profile are newer than the profile: programs expect ENOSYS for a system call that is
-/// not there, and fall back to an older one.
+/// Numbers above every one in the profile are newer than the profile: programs expect ENOSYS for a
+/// system call that is not there, and fall back to an older one.
 fn unknown_action(default: u32) -> u32 {
     if default & libc::SECCOMP_RET_ACTION_FULL == libc::SECCOMP_RET_ERRNO {
         libc::SECCOMP_RET_ERRNO | libc::ENOSYS.unsigned_abs()

@@ -1,4 +1,5 @@
-//! Profiles in Docker's format: OCI's, with rules that depend on capabilities, architecture and kernel.
+//! Profiles in Docker's format: OCI's, with rules that depend on capabilities, architecture and
+//! kernel.
 
 use super::compile::compile;
 use oci_spec::runtime::{Capability, LinuxSeccomp};
@@ -20,7 +21,8 @@ fn refused(reason: impl ToString) -> ProfileError {
     ProfileError(reason.to_string())
 }
 
-/// A profile. It is read in Docker's form and written in OCI's, which lacks the fields that are skipped.
+/// A profile. It is read in Docker's form and written in OCI's, which lacks the fields that are
+/// skipped.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Profile {
@@ -75,14 +77,16 @@ struct Conditions {
     min_kernel: String,
 }
 
-/// The filter that `text` describes for a container with `caps` on this machine. An empty profile has none.
+/// The filter that `text` describes for a container with `caps` on this machine. An empty profile
+/// has none.
 ///
 /// # Errors
 /// When it is malformed, or needs something that the compiler lacks.
 pub fn read_profile(text: &str, caps: &[Capability]) -> Result<Option<LinuxSeccomp>, ProfileError> {
     // Keys match in any case, as in Docker: a rule must not get lost over its spelling.
     let document: serde_json::Value = serde_json::from_slice(text.as_bytes()).map_err(refused)?;
-    // Only `{}` is empty. A document with only unknown keys must be an error, not a container without a filter.
+    // Only `{}` is empty. A document with only unknown keys must be an error, not a container
+    // without a filter.
     if document.as_object().is_some_and(serde_json::Map::is_empty) {
         return Ok(None);
     }
@@ -108,7 +112,8 @@ fn architectures(profile: &Profile) -> Result<Vec<String>, ProfileError> {
     }
     let native = profile.arch_map.iter().find(|family| family.architecture == NATIVE.1[0]);
     let named = native.map_or(&profile.architectures, |family| &family.sub_architectures);
-    // Calls of an unnamed architecture kill the process. Those of x32 look native, and would pass a list of denials.
+    // Calls of an unnamed architecture kill the process. Those of x32 look native, and would pass a
+    // list of denials.
     let wanted = |arch: &String| {
         !matches!(arch.as_str(), "SCMP_ARCH_X86" | "SCMP_ARCH_ARM") || named.contains(arch)
     };

@@ -1,7 +1,8 @@
 //! Seccomp: docker's default profile as a table of ours, and a compiler from OCI profiles to BPF.
 //!
-//! The compiler makes a binary search over ranges of numbers, not a list of comparisons: the kernel runs a filter
-//! once per system call number when it is loaded, so that a short path makes both loading and calling cheap.
+//! The compiler makes a binary search over ranges of numbers, not a list of comparisons: the kernel
+//! runs a filter once per system call number when it is loaded, so that a short path makes both
+//! loading and calling cheap.
 
 mod always;
 mod compile;
@@ -88,8 +89,8 @@ const ARM_ONLY: &[&str] = &[
     "sync_file_range2",
 ];
 
-/// Execution domains that `personality` may set: Linux, its 16-bit-uid form, either without address randomisation
-/// of 32-bit programs, and the question for the present one.
+/// Execution domains that `personality` may set: Linux, its 16-bit-uid form, either without address
+/// randomisation of 32-bit programs, and the question for the present one.
 const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// Flags of `clone` that make namespaces: refused without CAP_SYS_ADMIN.
@@ -99,8 +100,9 @@ const CLONE_NAMESPACE_FLAGS: u64 = 0x7e02_0000;
 pub fn default_profile(caps: &[Capability]) -> LinuxSeccomp {
     let mut syscalls =
         vec![allow(always::ALWAYS.iter().copied().chain(native_only().iter().copied()), None)];
-    // AF_VSOCK (40) reaches the hypervisor and AF_ALG (38) the kernel's ciphers: every other family is allowed.
-    // No rule may say "greater than": the filter compares 64 bits, and the kernel ignores the upper 32.
+    // AF_VSOCK (40) reaches the hypervisor and AF_ALG (38) the kernel's ciphers: every other family
+    // is allowed. No rule may say "greater than": the filter compares 64 bits, and the kernel
+    // ignores the upper 32.
     syscalls.push(allow(["socket"], Some(arg(LinuxSeccompOperator::ScmpCmpLt, 38))));
     for family in [39, 41, 42, 43, 44, 45] {
         syscalls.push(allow(["socket"], Some(arg(LinuxSeccompOperator::ScmpCmpEq, family))));
@@ -114,7 +116,8 @@ pub fn default_profile(caps: &[Capability]) -> LinuxSeccomp {
     if !caps.contains(&Capability::SysAdmin) {
         let flags = arg(LinuxSeccompOperator::ScmpCmpMaskedEq, CLONE_NAMESPACE_FLAGS);
         syscalls.push(allow(["clone"], Some(flags)));
-        // A filter can't look into the structure that clone3 points to. ENOSYS makes the C library fall back.
+        // A filter can't look into the structure that clone3 points to. ENOSYS makes the C library
+        // fall back.
         let mut clone3 = LinuxSyscall::default();
         clone3
             .set_names(vec!["clone3".to_owned()])

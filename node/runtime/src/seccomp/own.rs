@@ -15,13 +15,14 @@ pub struct Condition {
     pub value: u32,
 }
 
-/// A compiled filter for a [`Sandbox`](crate::sandbox::Sandbox). The calls that it refuses fail with `ENOSYS`, which makes
-/// libraries fall back.
+/// A compiled filter for a [`Sandbox`](crate::sandbox::Sandbox). The calls that it refuses fail
+/// with `ENOSYS`, which makes libraries fall back.
 #[derive(Debug)]
 pub struct Filter(Program);
 
 impl Filter {
-    /// Allows only the system calls in `always`, and those in `conditional` if all conditions of one entry hold.
+    /// Allows only the system calls in `always`, and those in `conditional` if all conditions of
+    /// one entry hold.
     ///
     /// # Errors
     /// When it is too long.
@@ -31,8 +32,9 @@ impl Filter {
         build(&calls, LinuxSeccompAction::ScmpActAllow, LinuxSeccompAction::ScmpActErrno)
     }
 
-    /// Refuses the system calls in `calls` if all conditions of one entry hold, whatever other filters allow. It must be
-    /// loaded before a filter of [`Self::allowing`], which leaves no way to add another.
+    /// Refuses the system calls in `calls` if all conditions of one entry hold, whatever other
+    /// filters allow. It must be loaded before a filter of [`Self::allowing`], which leaves no way
+    /// to add another.
     ///
     /// # Errors
     /// When it is too long.

@@ -9,15 +9,16 @@ use std::io::{self, IoSlice, Read as _, Write as _};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 
-/// Output that is held for one attached client before the container's output is left in its pipe: 256 KiB. The
-/// container then waits for the client, however long it reads nothing: output must not get lost.
+/// Output that is held for one attached client before the container's output is left in its pipe:
+/// 256 KiB. The container then waits for the client, however long it reads nothing: output must not
+/// get lost.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 
 /// Bytes read from a client at once: 16 KiB.
 const READ_BYTES: usize = 16 << 10;
 
-/// Input of an attached client that is held while the container does not read: two full data frames, so that one is
-/// always complete.
+/// Input of an attached client that is held while the container does not read: two full data
+/// frames, so that one is always complete.
 const INPUT_BYTES_MAX: usize = 2 * (proto::DATA_BYTES_MAX + proto::DATA_HEADER_BYTES);
 
 /// The purpose of a connection.
@@ -114,7 +115,8 @@ impl Connection {
         proto::take_frame(&mut self.input)
     }
 
-    /// Input of an attached client: the bytes that may be written to the container now, and whether it is the end.
+    /// Input of an attached client: the bytes that may be written to the container now, and whether
+    /// it is the end.
     pub(super) fn stdin(&mut self) -> Result<Stdin<'_>, proto::FrameError> {
         match proto::data_frame(&self.input)? {
             None => Ok(Stdin::Nothing),
@@ -127,7 +129,8 @@ impl Connection {
         }
     }
 
-    /// `count` bytes of the present input frame were written to the container; the rest stays a frame.
+    /// `count` bytes of the present input frame were written to the container; the rest stays a
+    /// frame.
     pub(super) fn consume_stdin(&mut self, count: usize) {
         let Ok(Some((kind, end))) = proto::data_frame(&self.input) else {
             return;
@@ -223,12 +226,13 @@ impl Connection {
         alive
     }
 
-    /// Enlarges the socket's buffer for all pending output, which the kernel keeps for the client after the shim exits.
+    /// Enlarges the socket's buffer for all pending output, which the kernel keeps for the client
+    /// after the shim exits.
     pub(super) fn hand_over(&self) {
         // The kernel counts each piece with its own overhead, which is less than the piece.
         let room = 2 * (self.output.len() + OUTPUT_BYTES_MAX);
-        // Only a privileged process may exceed the machine's limit. If the buffer stays smaller, the shim waits for the
-        // client.
+        // Only a privileged process may exceed the machine's limit. If the buffer stays smaller,
+        // the shim waits for the client.
         setsockopt(&self.stream, SndBufForce, &room)
             .or_else(|_| setsockopt(&self.stream, SndBuf, &room))
             .ok();

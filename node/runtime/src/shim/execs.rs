@@ -94,7 +94,8 @@ impl Shim {
         match sent {
             Ok(()) => Ok(exec),
             Err(failure) => {
-                // The child would wait for our message forever. The event loop reaps it as an unknown child.
+                // The child would wait for our message forever. The event loop reaps it as an
+                // unknown child.
                 container::pidfd_send_signal(exec.pidfd.as_fd(), libc::SIGKILL).ok();
                 Err(failure)
             }
@@ -147,7 +148,8 @@ impl Shim {
             return;
         };
         let exec = &mut self.execs[at];
-        // The supervisor waits until now, so that an exec counts as only two processes against the container's limit.
+        // The supervisor waits until now, so that an exec counts as only two processes against the
+        // container's limit.
         if let Some(supervisor) = exec.successor.take()
             && exec.sync.as_ref().is_some_and(|sync| sync.send(&Message::Start).is_ok())
         {
@@ -167,7 +169,8 @@ impl Shim {
         self.answer(exec.connection, &response);
     }
 
-    /// A container can stop a supervisor, which would then never report its program's end. A stop raises SIGCHLD too.
+    /// A container can stop a supervisor, which would then never report its program's end. A stop
+    /// raises SIGCHLD too.
     pub(super) fn resume_supervisors(&self) {
         for exec in &self.execs {
             // The id is that of an unreaped child, so no other process can have it.
@@ -177,7 +180,8 @@ impl Shim {
 
     pub(super) fn kill_exec(&self, pid: i32, signal: i32) {
         if let Some(exec) = self.execs.iter().find(|exec| exec.pid == pid) {
-            // The process may have just exited, in which case its exit is already on the way to the client.
+            // The process may have just exited, in which case its exit is already on the way to the
+            // client.
             container::pidfd_send_signal(exec.pidfd.as_fd(), signal).ok();
         }
     }

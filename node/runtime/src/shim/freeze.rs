@@ -1,6 +1,8 @@
-//! A freeze that the shim ends by itself: at its limit, when its client goes away, and before any signal.
+//! A freeze that the shim ends by itself: at its limit, when its client goes away, and before any
+//! signal.
 //!
-//! Nothing here waits for the kernel, so a process that is slow to stop delays neither the limit nor a fence.
+//! Nothing here waits for the kernel, so a process that is slow to stop delays neither the limit
+//! nor a fence.
 
 use super::state::{Freeze, Shim};
 use crate::proto::{Phase, RefusalKind, Response};

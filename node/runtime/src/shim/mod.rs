@@ -1,9 +1,9 @@
-//! The shim: the parent of one container. Single-threaded, without an asynchronous runtime, and it outlives the
-//! daemon that started it.
+//! The shim: the parent of one container. Single-threaded, without an asynchronous runtime, and it
+//! outlives the daemon that started it.
 //!
-//! It sits in one poll(2) loop over its control socket, connections, the container's streams, child signals and the
-//! fencing deadline. Nothing in the loop may wait for the container, a client or the daemon: the deadline must be
-//! met whatever they do.
+//! It sits in one poll(2) loop over its control socket, connections, the container's streams, child
+//! signals and the fencing deadline. Nothing in the loop may wait for the container, a client or
+//! the daemon: the deadline must be met whatever they do.
 
 mod connection;
 mod execs;
@@ -27,11 +27,11 @@ pub struct ShimArgs {
     pub bundle: PathBuf,
 }
 
-/// Runs the shim; its standard input is the first control connection. Must be called before the process has
-/// started any thread: it clones processes that go on in Rust code.
+/// Runs the shim; its standard input is the first control connection. Must be called before the
+/// process has started any thread: it clones processes that go on in Rust code.
 ///
-/// The exit code is the shim's, not the container's: 0 if it exited on request or reported why there is no container; 1
-/// if it could not even report that.
+/// The exit code is the shim's, not the container's: 0 if it exited on request or reported why
+/// there is no container; 1 if it could not even report that.
 pub fn shim_main(args: ShimArgs) -> ExitCode {
     let bundle = Bundle::new(args.bundle);
     if setup::become_shim().is_err() {

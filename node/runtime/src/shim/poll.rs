@@ -63,7 +63,8 @@ impl<'a> Watch<'a> {
 /// Blocks the signals that the loop handles, and makes them readable.
 pub(super) fn signals() -> Result<SignalFd, Errno> {
     let mut mask = SigSet::empty();
-    // A shim exits on a request over its socket. Signals from a service manager or terminal do not affect it.
+    // A shim exits on a request over its socket. Signals from a service manager or terminal do not
+    // affect it.
     for signal in [Signal::SIGCHLD, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
         mask.add(signal);
     }
@@ -110,10 +111,12 @@ impl Deadline {
         Ok(self.stop_signal)
     }
 
-    /// Call this when the timer has fired. Returns the stop signal if that is due, and `None` if the kill is.
+    /// Call this when the timer has fired. Returns the stop signal if that is due, and `None` if
+    /// the kill is.
     pub(super) fn advance(&mut self) -> Option<i32> {
         let kill_at_ns = self.kill_at_ns.take();
-        // Setting the timer also makes it unreadable again. If that fails, the kill must not depend on it.
+        // Setting the timer also makes it unreadable again. If that fails, the kill must not depend
+        // on it.
         self.arm(kill_at_ns).ok().and(kill_at_ns).and(self.stop_signal)
     }
 
@@ -132,7 +135,8 @@ impl Deadline {
                 tv_nsec: (ns % 1_000_000_000).cast_signed(),
             },
         };
-        // SAFETY: the structure outlives the call; the null pointer says that the old value is not wanted.
+        // SAFETY: the structure outlives the call; the null pointer says that the old value is not
+        // wanted.
         Errno::result(unsafe {
             libc::timerfd_settime(
                 self.timer.as_raw_fd(),

@@ -129,7 +129,8 @@ impl Shim {
                 self.phase = Phase::Starting;
                 self.starter = Some(id);
                 if let Some(connection) = self.connections.get_mut(&id) {
-                    // The role must not stay `Pending`, which is meant for the creation of the container.
+                    // The role must not stay `Pending`, which is meant for the creation of the
+                    // container.
                     connection.role = Role::Control;
                 }
             }

@@ -26,9 +26,11 @@ use std::time::Duration;
 /// The shim should be the last to go when memory runs out: it is small, and reports what happened.
 const SHIM_OOM_SCORE: &str = "-999";
 
-/// Turns this process into a shim: a session of its own, parent of orphans, invisible to its container.
+/// Turns this process into a shim: a session of its own, parent of orphans, invisible to its
+/// container.
 pub(super) fn become_shim() -> Result<(), Errno> {
-    // SAFETY: the call takes integers. Descriptors above the standard streams are the daemon's by accident.
+    // SAFETY: the call takes integers. Descriptors above the standard streams are the daemon's by
+    // accident.
     Errno::result(unsafe { libc::close_range(3, libc::c_uint::MAX, 0) })?;
     match nix::unistd::setsid() {
         // A process that leads a group already, as when started from a shell, stays in it.
@@ -37,7 +39,8 @@ pub(super) fn become_shim() -> Result<(), Errno> {
     }
     // The kernel named this process after the descriptor it was executed from.
     nix::sys::prctl::set_name(c"shoal")?;
-    // Replaces the daemon's session keyring. Where the call is missing or filtered, the container lacks it too.
+    // Replaces the daemon's session keyring. Where the call is missing or filtered, the container
+    // lacks it too.
     // SAFETY: a null name requests an anonymous keyring.
     match Errno::result(unsafe {
         libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0usize)
@@ -46,7 +49,8 @@ pub(super) fn become_shim() -> Result<(), Errno> {
         Err(errno) => return Err(errno),
     }
     nix::sys::prctl::set_child_subreaper(true)?;
-    // Processes that enter the container before they execute must not show our memory and file in its /proc.
+    // Processes that enter the container before they execute must not show our memory and file in
+    // its /proc.
     nix::sys::prctl::set_dumpable(false)?;
     umask(Mode::from_bits_truncate(0o077));
     // Only a privileged daemon may lower it; without, the shim is as likely to be killed as others.
@@ -54,7 +58,8 @@ pub(super) fn become_shim() -> Result<(), Errno> {
     Ok(())
 }
 
-/// Takes the control connection from standard input, which becomes `/dev/null`. Returns once the bundle is written.
+/// Takes the control connection from standard input, which becomes `/dev/null`. Returns once the
+/// bundle is written.
 fn control() -> io::Result<Connection> {
     // SAFETY: our parent left the connection there; nothing else uses it.
     let socket = unsafe { OwnedFd::from_raw_fd(0) };
@@ -154,7 +159,8 @@ fn build(bundle: Bundle) -> Result<Shim, Failure> {
         init_start_ticks: 0,
         cgroups: plan.cgroup.dirs(),
     };
-    // The record is written before any kernel object is created, so that all can be found if the shim is killed.
+    // The record is written before any kernel object is created, so that all can be found if the
+    // shim is killed.
     bundle.write_state(&state, &plan.shim).map_err(|e| bundle_failure(&e))?;
     let dirs = plan.cgroup.dirs();
     let made = make(&bundle, plan, &mut state);
@@ -237,8 +243,8 @@ fn make(bundle: &Bundle, plan: Plan, state: &mut StateRecord) -> Result<Shim, Fa
     })
 }
 
-/// Kills and reaps a process that can't become the container. Its own error takes precedence, because its exit is then
-/// the cause of our failure.
+/// Kills and reaps a process that can't become the container. Its own error takes precedence,
+/// because its exit is then the cause of our failure.
 fn abandon(child: &Child, failure: Failure) -> Failure {
     let mut reason = failure;
     while let Ok(Some((message, _))) = child.sync.recv() {
@@ -271,8 +277,8 @@ fn listen(bundle: &Bundle) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Maps users and makes the control groups, while the process already mounts; then lets it enter them.
-/// Returns its id on the host.
+/// Maps users and makes the control groups, while the process already mounts; then lets it enter
+/// them. Returns its id on the host.
 fn place(child: &Child, linux: &Linux, cgroup: &Cgroup, oom_score: i32) -> Result<u32, Failure> {
     let send_failed = |errno: Errno| {
         let what = "talk to the container's first process";
@@ -308,7 +314,8 @@ fn map_users(pid: u32, file: &str, mappings: Option<&[LinuxIdMapping]>) -> Resul
         .map_err(|error| io_failure(Stage::Namespaces, format_args!("write {file}"), &error))
 }
 
-/// Sets a process's OOM score. It is always written, because the process would otherwise inherit the shim's.
+/// Sets a process's OOM score. It is always written, because the process would otherwise inherit
+/// the shim's.
 pub(super) fn set_oom_score(pid: u32, score: i32) -> Result<(), Failure> {
     fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string()).map_err(|error| {
         io_failure(Stage::Credentials, format_args!("set oom_score_adj to {score}"), &error)

@@ -86,7 +86,8 @@ pub(super) struct Shim {
     pub(super) fenced: bool,
     /// See [`crate::ShimSpec::unattended_grace_s`].
     pub(super) unattended_grace: Option<Duration>,
-    /// The container has lost the client that it ends with. The deadline now stands for the end of its grace.
+    /// The container has lost the client that it ends with. The deadline now stands for the end of
+    /// its grace.
     pub(super) is_abandoned: bool,
     pub(super) freeze: Option<Freeze>,
     /// Execs that wait for the end of the freeze, by their connection.
@@ -326,7 +327,8 @@ impl Shim {
         }
     }
 
-    /// Returns the memory used for parsing to the system, because the shim mostly sleeps from here on.
+    /// Returns the memory used for parsing to the system, because the shim mostly sleeps from here
+    /// on.
     fn shrink(&mut self) {
         // SAFETY: the call takes an integer and releases only unused memory.
         unsafe { libc::malloc_trim(0) };
@@ -376,7 +378,8 @@ impl Shim {
         }
     }
 
-    /// Handles the exit of the container's first process. Everything is recorded before any client is notified.
+    /// Handles the exit of the container's first process. Everything is recorded before any client
+    /// is notified.
     fn finish(&mut self, code: i32, signal: Option<i32>) {
         self.break_freeze("the container has exited");
         self.hear_init();
@@ -396,7 +399,8 @@ impl Shim {
             fenced: self.fenced,
             at: wall_clock(),
         };
-        // A full disk must not keep the news from waiting clients; a later daemon then finds the container lost.
+        // A full disk must not keep the news from waiting clients; a later daemon then finds the
+        // container lost.
         drop(self.bundle.write_exit(exit));
         // Groups that can't be removed are retried at deletion, which reports the error.
         drop(remains);
@@ -437,8 +441,8 @@ impl Shim {
         self.done = true;
     }
 
-    /// Reads what the dead container left in its pipes. A process that left the container may hold a pipe open for
-    /// ever: only what is there now counts.
+    /// Reads what the dead container left in its pipes. A process that left the container may hold
+    /// a pipe open for ever: only what is there now counts.
     fn drain(&mut self) {
         let mut buffer = vec![0; READ_BYTES];
         for kind in [StreamKind::Stdout, StreamKind::Stderr] {
@@ -454,8 +458,9 @@ impl Shim {
         self.streams.end_input();
     }
 
-    /// The deadline was not renewed: the container gets its stop signal, and then the kill, whatever the daemon does.
-    /// A renewal after the signal comes too late, because a program that has begun to stop may never serve again.
+    /// The deadline was not renewed: the container gets its stop signal, and then the kill,
+    /// whatever the daemon does. A renewal after the signal comes too late, because a program that
+    /// has begun to stop may never serve again.
     fn fence(&mut self) {
         // A renewal may have been handled earlier in this round of the loop.
         if !self.deadline.has_fired() {
@@ -481,7 +486,8 @@ impl Shim {
         self.unattended_grace.is_some() && matches!(connection.role, Role::Attached { .. })
     }
 
-    /// Stops a container that has lost the client which it ends with. The daemon may be the one that has died.
+    /// Stops a container that has lost the client which it ends with. The daemon may be the one
+    /// that has died.
     fn stop_if_unattended(&mut self) {
         let Some(grace) = self.unattended_grace else { return };
         let runs = matches!(self.phase, Phase::Running | Phase::Paused);
@@ -503,8 +509,8 @@ impl Shim {
         }
     }
 
-    /// Kills the first process, and its PID namespace with it. A paused container is thawed, or v1 would not let it
-    /// die.
+    /// Kills the first process, and its PID namespace with it. A paused container is thawed, or v1
+    /// would not let it die.
     pub(super) fn kill_everything(&mut self) {
         self.break_freeze("the container was killed");
         // A process that is gone is what we want.

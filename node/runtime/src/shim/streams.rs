@@ -120,7 +120,8 @@ impl Streams {
     }
 }
 
-/// The host's `/dev/null` on a read-only mount, so that `chmod 0 /dev/stdin` in a container can't change it.
+/// The host's `/dev/null` on a read-only mount, so that `chmod 0 /dev/stdin` in a container can't
+/// change it.
 #[derive(Debug)]
 pub(super) struct Null(OwnedFd);
 

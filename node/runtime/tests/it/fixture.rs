@@ -214,7 +214,8 @@ impl Fixture {
             .collect()
     }
 
-    /// The output of `runc run` for the same bundle: the witness. Its root is mounted as it wants it.
+    /// The output of `runc run` for the same bundle: the witness. Its root is mounted as it wants
+    /// it.
     pub(crate) fn run_with_runc(&self) -> String {
         let mut spec = serde_json::to_value(&self.spec).unwrap();
         spec["root"]["path"] = self.dir.path().join("base").to_str().unwrap().into();

@@ -144,7 +144,8 @@ async fn binds_are_read_only_with_everything_below_and_keep_their_propagation() 
          touch: /one: Read-only file system\nshared:\n0\nup\n"
     );
     assert_eq!(std::fs::read_to_string(path("file")).unwrap(), "hi\n");
-    // The container's mounts propagate to the host, and the host's to the container, as far as requested.
+    // The container's mounts propagate to the host, and the host's to the container, as far as
+    // requested.
     let is_mount = |line: &str, at: &str| line.split(' ').nth(4) == Some(at);
     let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
     let up = path("up");

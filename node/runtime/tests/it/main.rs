@@ -1,4 +1,5 @@
-//! Real containers on the real kernel. Needs root, and busybox at /bin/busybox (Debian: busybox-static).
+//! Real containers on the real kernel. Needs root, and busybox at /bin/busybox (Debian:
+//! busybox-static).
 
 #[cfg(test)]
 mod fixture;

@@ -1,5 +1,5 @@
-//! Daemons that die or hang, shims that are killed, disks that are full, steps that fail: the leftovers and the error
-//! messages.
+//! Daemons that die or hang, shims that are killed, disks that are full, steps that fail: the
+//! leftovers and the error messages.
 
 use crate::fixture::{Fixture, HostMount, WAIT_MAX, exe, until, within};
 use nix::sys::signal::{Signal, kill};

@@ -1,5 +1,6 @@
-//! Control groups of the second generation. A shim finds them where a host has nothing else; on other hosts in a mount
-//! namespace whose `/sys/fs/cgroup` is this host's unified hierarchy, with or without controllers in it.
+//! Control groups of the second generation. A shim finds them where a host has nothing else; on
+//! other hosts in a mount namespace whose `/sys/fs/cgroup` is this host's unified hierarchy, with
+//! or without controllers in it.
 
 use crate::fixture::{Fixture, WAIT_MAX, until, within};
 use nix::mount::{MsFlags, mount};

@@ -1,7 +1,7 @@
 //! A standby copy on the disk. Everything here blocks.
 //!
-//! `copies/VOLUME` has a record, and the btrfs stores that the record names. Anything else in there is left from a stream
-//! that broke, and is removed before the next stream.
+//! `copies/VOLUME` has a record, and the btrfs stores that the record names. Anything else in there
+//! is left from a stream that broke, and is removed before the next stream.
 
 use super::moment::Moment;
 use crate::error::{Result, VolumeError};
@@ -22,7 +22,8 @@ const RECORD: &str = "record";
 pub(super) struct Record {
     /// The directory of its store.
     pub(super) home: String,
-    /// The copy, and then its parent. After a failover, that may be the only one that two standbys have in common.
+    /// The copy, and then its parent. After a failover, that may be the only one that two standbys
+    /// have in common.
     pub(super) snapshots: Vec<String>,
     pub(super) as_of: Moment,
     /// A difference did not fit or the copy is damaged, so the next stream has to bring everything.
@@ -35,7 +36,8 @@ pub(super) struct Record {
     pub(super) is_damaged: bool,
 }
 
-/// The directory of one volume's copy, locked: the blocking work of a cancelled stream may still be running.
+/// The directory of one volume's copy, locked: the blocking work of a cancelled stream may still be
+/// running.
 pub(super) struct CopyStore {
     dir: PathBuf,
     _lock: File,
@@ -72,7 +74,8 @@ impl CopyStore {
     pub(super) fn record(&self) -> Result<Option<Record>> {
         let path = self.dir.join(RECORD);
         let read = match state::parse(&path, codec::decode::<Record>) {
-            // A copy whose age and epoch are unknown does not count, and the holder sends a new one.
+            // A copy whose age and epoch are unknown does not count, and the holder sends a new
+            // one.
             Err(err) if err.kind() == io::ErrorKind::NotFound || state::is_damage(&err) => {
                 return Ok(None);
             }

@@ -8,8 +8,8 @@ use shoal_spawn::blocking;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// A copy that no order has ever asked for stays this long. The cluster may have been restored from a state that is older
-/// than the copy, which is then perhaps all that is left of the volume.
+/// A copy that no order has ever asked for stays this long. The cluster may have been restored from
+/// a state that is older than the copy, which is then perhaps all that is left of the volume.
 const UNKNOWN_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// What the orders have said since this daemon got its first ones.
@@ -25,8 +25,8 @@ impl Forgetter {
         Self { began: Instant::now(), known: BTreeSet::new(), has_warned: false }
     }
 
-    /// Takes in the volumes whose copy this node is to keep, by complete orders. Naming a volume in another role proves
-    /// nothing: a restored state may take this node for the holder.
+    /// Takes in the volumes whose copy this node is to keep, by complete orders. Naming a volume in
+    /// another role proves nothing: a restored state may take this node for the holder.
     pub(crate) async fn follow(
         &mut self,
         engine: &EngineHandle,

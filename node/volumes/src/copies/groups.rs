@@ -28,7 +28,8 @@ pub(crate) async fn send(holdings: Holdings) {
                     wanted.swap_remove(place);
                     kept.push(job);
                 }
-                // The job is awaited, so that it no longer works on the snapshots when its successor starts.
+                // The job is awaited, so that it no longer works on the snapshots when its
+                // successor starts.
                 None => {
                     job.stop.cancel();
                     drop(job.task.await);

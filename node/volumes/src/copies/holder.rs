@@ -1,7 +1,8 @@
-//! A holder's part for one group of volumes: takes their snapshots at one instant, and keeps a lane to each standby.
+//! A holder's part for one group of volumes: takes their snapshots at one instant, and keeps a lane
+//! to each standby.
 //!
-//! The snapshots of one instant have the same id in all volumes, and no others have. That is all that the standbys and the
-//! leader need to know about groups.
+//! The snapshots of one instant have the same id in all volumes, and no others have. That is all
+//! that the standbys and the leader need to know about groups.
 
 use super::lane::{Lane, Round};
 use super::member::Member;
@@ -24,7 +25,8 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// The same for volumes without copies.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
-/// The longest time for which containers are frozen. A disk that needs longer gets snapshots that are not of one instant.
+/// The longest time for which containers are frozen. A disk that needs longer gets snapshots that
+/// are not of one instant.
 const FREEZE_MAX: Duration = Duration::from_secs(3);
 
 /// After a freeze the containers run for this many times as long, whatever `--copy-every` says.
@@ -33,7 +35,8 @@ const REST_FACTOR: u32 = 10;
 /// Freezes in a row that a stop or a crash of a container may spoil.
 const FREEZES_MAX: u32 = 3;
 
-/// Keeps the copies of these volumes up to date, until it is dropped. A volume without copies keeps no snapshots.
+/// Keeps the copies of these volumes up to date, until it is dropped. A volume without copies keeps
+/// no snapshots.
 pub(super) async fn run(members: Vec<Context>) {
     let mut orders: Vec<_> = members.iter().map(|member| member.order.clone()).collect();
     let mut holder = Holder {
@@ -78,8 +81,8 @@ impl Holder {
                 periods.push(every);
             }
         }
-        // This comes before the next freeze, which could delay ending the lanes of a volume that has given up its
-        // snapshots.
+        // This comes before the next freeze, which could delay ending the lanes of a volume that
+        // has given up its snapshots.
         self.arrange_lanes();
         let Some(every) = periods.into_iter().min() else {
             self.taken_for.clear();
@@ -94,8 +97,8 @@ impl Holder {
         for member in &mut self.members {
             member.prune().await;
         }
-        // The pause is at least a quarter of the period, so that the task has even a slow disk to itself for part of the
-        // time.
+        // The pause is at least a quarter of the period, so that the task has even a slow disk to
+        // itself for part of the time.
         self.due_in(every).max(every / 4).min(CHECK_PERIOD)
     }
 
@@ -133,7 +136,8 @@ impl Holder {
         self.round.send_replace(Round { as_of, volumes });
     }
 
-    /// Returns the id of each member's new snapshot. Where one instant is impossible, copies go on without it.
+    /// Returns the id of each member's new snapshot. Where one instant is impossible, copies go on
+    /// without it.
     async fn take(&mut self, active: &[usize]) -> Vec<Result<u128>> {
         let members: Vec<&Member> = active.iter().map(|place| &self.members[*place]).collect();
         if members.len() == 1 {
@@ -177,7 +181,8 @@ impl Holder {
     }
 }
 
-/// Takes the snapshots while no container can write, all with one id. Also returns for how long containers were frozen.
+/// Takes the snapshots while no container can write, all with one id. Also returns for how long
+/// containers were frozen.
 async fn take_frozen(members: &[&Member]) -> Result<(Vec<Result<u128>>, Duration), FreezeError> {
     let names: Vec<String> = members.iter().map(|member| member.ctx.volume().name).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -186,7 +191,8 @@ async fn take_frozen(members: &[&Member]) -> Result<(Vec<Result<u128>>, Duration
     };
     let mut freezes = 0;
     loop {
-        // This keeps the freeze short. A disk that fails here fails again for the snapshot, which reports it.
+        // This keeps the freeze short. A disk that fails here fails again for the snapshot, which
+        // reports it.
         drop(join_all(members.iter().map(|member| member.sync())).await);
         let id = rand::random();
         let work = join_all(members.iter().map(|member| member.snapshot(id))).boxed();

@@ -1,8 +1,9 @@
 //! Sends the snapshots of a group of volumes to one standby, at that standby's own pace.
 //!
-//! A standby keeps two snapshots of a volume: the newest, and the parent that it was sent as a difference to. The parent
-//! is the newest instant that the standby has of the whole group, and the volumes are sent one after the other. So
-//! wherever a round breaks off, the standby still has all volumes as of one instant.
+//! A standby keeps two snapshots of a volume: the newest, and the parent that it was sent as a
+//! difference to. The parent is the newest instant that the standby has of the whole group, and the
+//! volumes are sent one after the other. So wherever a round breaks off, the standby still has all
+//! volumes as of one instant.
 
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
@@ -28,7 +29,8 @@ const CONNECT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The longest pause after a transfer has failed, which may have cost much.
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// A standby that is connected but takes nothing for this long has failed. Its disk may need minutes for a sync.
+/// A standby that is connected but takes nothing for this long has failed. Its disk may need
+/// minutes for a sync.
 const SILENCE_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// Unused bandwidth can be made up for within this time, which evens out the pauses of the disks.
@@ -132,8 +134,8 @@ impl Lane {
             opened.iter().flatten().map(|opened| &opened.offered).collect();
         let is_common = |name: &&String| offers.iter().all(|offered| offered.contains(name));
         let common = offers.first().and_then(|first| first.iter().find(is_common)).cloned();
-        // If a volume's offer is missing, its standby may have no other instant than the one that the last round has
-        // pinned.
+        // If a volume's offer is missing, its standby may have no other instant than the one that
+        // the last round has pinned.
         let is_complete = offers.len() == opened.len();
         let mut planned = Vec::new();
         for ((track, opened), snapshots) in self.tracks.iter_mut().zip(opened).zip(snapshots) {

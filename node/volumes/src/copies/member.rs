@@ -14,7 +14,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The snapshots that are taken over from an earlier daemon or epoch: two for each lane, and the newest.
+/// The snapshots that are taken over from an earlier daemon or epoch: two for each lane, and the
+/// newest.
 const INHERITED_MAX: usize = 2 * COPIES_MAX as usize + 1;
 
 /// A volume of a group.
@@ -24,7 +25,8 @@ pub(super) struct Member {
     store: Option<Store>,
     /// All snapshots on the disk that may still be wanted, the newest first.
     pins: Vec<Pin>,
-    /// The snapshot that its standbys are to have. `None`: this job has taken none, or has given it up.
+    /// The snapshot that its standbys are to have. `None`: this job has taken none, or has given it
+    /// up.
     pub(super) newest: Option<u128>,
     used_until: Arc<Mutex<Instant>>,
 }
@@ -39,7 +41,8 @@ impl Member {
         self.ctx.order.borrow().volume.status.copies.iter().map(|copy| copy.node_id).collect()
     }
 
-    /// Looks after the volume's room. Returns the time between its copies, or `None` if it is to have none now.
+    /// Looks after the volume's room. Returns the time between its copies, or `None` if it is to
+    /// have none now.
     pub(super) async fn tend(&mut self) -> Option<Duration> {
         let standbys = self.standbys();
         self.ctx.report_held(|held| held.copy_problems.retain(|(id, _)| standbys.contains(id)));
@@ -65,8 +68,8 @@ impl Member {
             return Err(VolumeError::Failed(text.to_owned()));
         }
         if self.newest.is_none() {
-            // Once a copy exists, the volume may fail over while this machine is off. So it is marked first, to stay
-            // closed after a reboot until a manager confirms it.
+            // Once a copy exists, the volume may fail over while this machine is off. So it is
+            // marked first, to stay closed after a reboot until a manager confirms it.
             self.ctx.engine.volume_confirm(&volume.name).await?;
         }
         Ok(Some(policy.every))
@@ -127,7 +130,8 @@ impl Member {
         })
     }
 
-    /// Removes the snapshots that no lane holds, but the newest. One that is still busy goes at a later step.
+    /// Removes the snapshots that no lane holds, but the newest. One that is still busy goes at a
+    /// later step.
     pub(super) async fn prune(&mut self) {
         if self.newest.is_none() {
             return;
@@ -140,7 +144,8 @@ impl Member {
         }
     }
 
-    /// A snapshot that is being sent can't be removed. Its lane ends with this step, so the next one removes it.
+    /// A snapshot that is being sent can't be removed. Its lane ends with this step, so the next
+    /// one removes it.
     async fn give_up_snapshots(&mut self) -> Result<()> {
         self.pins.clear();
         self.newest = None;

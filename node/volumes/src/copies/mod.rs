@@ -1,4 +1,5 @@
-//! Standby copies: snapshots of btrfs that a holder sends to other nodes. See docs/explanations/volumes.md.
+//! Standby copies: snapshots of btrfs that a holder sends to other nodes. See
+//! docs/explanations/volumes.md.
 
 mod copy_store;
 mod forget;

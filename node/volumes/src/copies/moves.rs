@@ -1,11 +1,11 @@
-//! A pass of a move that sends a snapshot, or its difference to the last one. It costs what has changed, whatever the
-//! volume's size.
+//! A pass of a move that sends a snapshot, or its difference to the last one. It costs what has
+//! changed, whatever the volume's size.
 //!
-//! The target sends a `Result<Offer, ReportedError>`: its one whole snapshot if it has any, or why it takes none. The rest is
-//! the exchange of a standby copy, as in [`super::wire`].
+//! The target sends a `Result<Offer, ReportedError>`: its one whole snapshot if it has any, or why
+//! it takes none. The rest is the exchange of a standby copy, as in [`super::wire`].
 //!
-//! Removing a snapshot drops its cached pages, which takes longer the larger the volume is. So each early pass removes its
-//! parent at its end, and the last pass removes nothing.
+//! Removing a snapshot drops its cached pages, which takes longer the larger the volume is. So each
+//! early pass removes its parent at its end, and the last pass removes nothing.
 
 use super::standby::unpack;
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
@@ -26,17 +26,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The file in a staged volume's home that names its whole snapshot. After a power cut, btrfs may call a snapshot
-/// received whose data has never reached the disk.
+/// The file in a staged volume's home that names its whole snapshot. After a power cut, btrfs may
+/// call a snapshot received whose data has never reached the disk.
 const RECEIVED: &str = "received";
 
 /// How often the holder's free space is looked at during a pass.
 const ROOM_PERIOD: Duration = Duration::from_millis(500);
 
-/// The holder's snapshots for a move. They outlast its daemon, so that a restart costs only a difference.
+/// The holder's snapshots for a move. They outlast its daemon, so that a restart costs only a
+/// difference.
 pub(crate) struct Outgoing {
     home: PathBuf,
-    /// The blocking work of a cancelled pass goes on, and must not leave a snapshot behind the clean-up.
+    /// The blocking work of a cancelled pass goes on, and must not leave a snapshot behind the
+    /// clean-up.
     turn: Arc<Mutex<()>>,
 }
 
@@ -86,7 +88,8 @@ impl Outgoing {
                 }
                 let name = wire::name(snapshot);
                 if pass == Pass::Early {
-                    // A failure is ignored: a snapshot that a killed `btrfs send` still has open is removed later.
+                    // A failure is ignored: a snapshot that a killed `btrfs send` still has open is
+                    // removed later.
                     drop(store.keep_only(parent.as_slice()));
                 }
                 store.snapshot(&name)?;
@@ -144,9 +147,11 @@ pub(crate) async fn has_snapshots(staged: &StagedVolume) -> Result<bool> {
     blocking(move || Ok(Store::open(&home)?.has_received())).await
 }
 
-/// The target's part of a pass. After the last one, the staged volume's data is the snapshot. The caller answers `()`.
+/// The target's part of a pass. After the last one, the staged volume's data is the snapshot. The
+/// caller answers `()`.
 ///
-/// `refusal` is why an earlier pass has failed here. Returns false if the holder was told to send files instead.
+/// `refusal` is why an earlier pass has failed here. Returns false if the holder was told to send
+/// files instead.
 pub(crate) async fn receive(
     context: &Context,
     mut staged: StagedVolume,

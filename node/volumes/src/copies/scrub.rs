@@ -1,8 +1,9 @@
-//! Reads all files of a standby copy, so that btrfs compares them with their checksums. Everything here blocks.
+//! Reads all files of a standby copy, so that btrfs compares them with their checksums. Everything
+//! here blocks.
 //!
-//! Nobody else reads a copy before a failover, and a difference touches only what has changed. `btrfs scrub` would cover a whole
-//! data root, and `btrfs send` would keep its snapshot from being replaced. So this goes in short steps, each in the snapshot that is
-//! the newest by then.
+//! Nobody else reads a copy before a failover, and a difference touches only what has changed.
+//! `btrfs scrub` would cover a whole data root, and `btrfs send` would keep its snapshot from being
+//! replaced. So this goes in short steps, each in the snapshot that is the newest by then.
 
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -16,7 +17,8 @@ use std::time::{Duration, Instant};
 const STEP: Duration = Duration::from_millis(50);
 const PIECE_BYTES: usize = 1 << 20;
 
-/// What is left to read: paths below the snapshot, each with the offset at which its reading goes on.
+/// What is left to read: paths below the snapshot, each with the offset at which its reading goes
+/// on.
 pub(super) struct Scrub(Vec<(PathBuf, i64)>);
 
 /// How a step has ended.

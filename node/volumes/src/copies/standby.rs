@@ -36,7 +36,8 @@ const UNSYNCED_MAX: Duration = Duration::from_secs(2);
 /// Any greater age is reported as this one, which every clock can count back.
 const AGE_MAX: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
 
-/// Reports the copy that is on the disk, and scrubs it now and then. From then on, each stream reports what it has brought.
+/// Reports the copy that is on the disk, and scrubs it now and then. From then on, each stream
+/// reports what it has brought.
 pub(crate) async fn keep(ctx: &Context) -> Infallible {
     while let Err(err) = find(ctx).await {
         ctx.report(|report| report.copy_problem = Some(chain(&err)));
@@ -67,7 +68,8 @@ pub(crate) async fn watch_binds(ctx: &Context, paths: Vec<String>) {
     }
 }
 
-/// Reads the whole copy. A damaged one stays until the holder has sent a new one, because it may be all that is left.
+/// Reads the whole copy. A damaged one stays until the holder has sent a new one, because it may be
+/// all that is left.
 async fn scrub(ctx: &Context) -> Result<()> {
     let mut scrub = Scrub::default();
     loop {
@@ -137,7 +139,8 @@ pub(crate) async fn promote(ctx: &Context, operation: OperationId) -> Result<()>
 
 async fn find(ctx: &Context) -> Result<()> {
     let reporter = ctx.clone();
-    // With the lock held, this can't overwrite what a stream reports after its own look at the copy store.
+    // With the lock held, this can't overwrite what a stream reports after its own look at the copy
+    // store.
     with_copy_store(ctx, move |copy_store| {
         if let Some((_, record)) = copy_store.open()? {
             reporter.report(|report| report.is_copy_damaged = record.is_damaged);
@@ -245,14 +248,16 @@ async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdi
             }
         };
         checksum.add(&data);
-        // A btrfs image has a fixed size. Only a store directly on the node's disk could fill that disk.
+        // A btrfs image has a fixed size. Only a store directly on the node's disk could fill that
+        // disk.
         if !store.is_image() {
             let room = store.room()?;
             if room.free_bytes < room.reserve_bytes {
                 let text = "the disk is nearly full; free some";
                 return Err(VolumeError::Unavailable(text.to_owned()));
             }
-            // btrfs counts dirty pages as free space, and a few bytes of a stream can dirty a whole one.
+            // btrfs counts dirty pages as free space, and a few bytes of a stream can dirty a whole
+            // one.
             unsynced_bytes += data.len() as u64;
             if unsynced_bytes > room.reserve_bytes / 2 || synced_at.elapsed() > UNSYNCED_MAX {
                 let store = store.clone();

@@ -1,7 +1,8 @@
 //! What holder and standby say on one stream, and the programs at its ends.
 //!
-//! The standby sends an [`Offer`], and the holder a [`Plan`]. Unless the standby has that snapshot, [`Piece`]s follow.
-//! The standby answers `()` once the copy counts. Either side gives up by dropping the stream.
+//! The standby sends an [`Offer`], and the holder a [`Plan`]. Unless the standby has that snapshot,
+//! [`Piece`]s follow. The standby answers `()` once the copy counts. Either side gives up by
+//! dropping the stream.
 
 use crate::context::REASON_CHARS_MAX;
 use crate::error::{Result, VolumeError};
@@ -29,8 +30,9 @@ pub(super) struct Plan {
     pub(super) snapshot: u128,
     /// One of the offer. `None`: everything is sent.
     pub(super) parent: Option<String>,
-    /// How long ago the volume was last known to be as in the snapshot, measured after the offer has arrived. The
-    /// standby counts it back from before its offer, so neither a delay nor a wrong clock makes a copy look newer.
+    /// How long ago the volume was last known to be as in the snapshot, measured after the offer
+    /// has arrived. The standby counts it back from before its offer, so neither a delay nor a
+    /// wrong clock makes a copy look newer.
     pub(super) age: Duration,
 }
 
@@ -42,8 +44,8 @@ pub(super) enum Piece {
     End(Checksum),
 }
 
-/// Finds bytes that were lost or changed between the two programs. TLS keeps strangers out, and a holder could sum up
-/// any lie, so a cryptographic hash would only halve the speed.
+/// Finds bytes that were lost or changed between the two programs. TLS keeps strangers out, and a
+/// holder could sum up any lie, so a cryptographic hash would only halve the speed.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checksum {
     bytes: u64,

@@ -68,7 +68,8 @@ pub(super) fn task(
     }
 }
 
-/// A restored volume becomes its spare, and any other an empty one. A bind stays only if it is harmless.
+/// A restored volume becomes its spare, and any other an empty one. A bind stays only if it is
+/// harmless.
 fn spare_mount(order: &RehearsalOrder, mount: &Mount, data_root: &Path) -> Option<Mount> {
     let mut mount = mount.clone();
     match &mut mount.kind {
@@ -105,7 +106,8 @@ fn spare_mount(order: &RehearsalOrder, mount: &Mount, data_root: &Path) -> Optio
     Some(mount)
 }
 
-/// Whether a read-only bind would show live volumes, or sockets and devices, which take writes all the same.
+/// Whether a read-only bind would show live volumes, or sockets and devices, which take writes all
+/// the same.
 fn reaches_live_data(source: &Path, data_root: &Path) -> bool {
     // A path that does not exist now still leads through the links above it.
     let real = |path: &Path| {

@@ -1,7 +1,8 @@
 //! Rehearses a restore: fills spare volumes from a backup, and runs the user's command on them.
 //!
-//! The node's tasks come first. There is one rehearsal at a time, with a low priority and bounded memory, and it gives
-//! up before the disk is full. It takes no lock in a repository. All that it makes is removed, also after a crash.
+//! The node's tasks come first. There is one rehearsal at a time, with a low priority and bounded
+//! memory, and it gives up before the disk is full. It takes no lock in a repository. All that it
+//! makes is removed, also after a crash.
 
 mod container;
 
@@ -82,8 +83,8 @@ impl Rehearser {
         }
     }
 
-    /// Returns the id of the snapshot that has passed. Only the long steps can be cancelled: a creation that is given up
-    /// could still end after the clean-up.
+    /// Returns the id of the snapshot that has passed. Only the long steps can be cancelled: a
+    /// creation that is given up could still end after the clean-up.
     async fn attempt(&self, order: &RehearsalOrder, cancel: &CancellationToken) -> Step<String> {
         let data_root = &self.engine.options().data_root;
         let size_bytes =
@@ -129,7 +130,8 @@ impl Rehearser {
         self.judge(&name, has_less_memory).await.map(|()| snapshot)
     }
 
-    /// Makes the container. Returns its name, and whether it has less memory than the service's tasks may have.
+    /// Makes the container. Returns its name, and whether it has less memory than the service's
+    /// tasks may have.
     async fn create(&self, order: &RehearsalOrder) -> Step<(String, bool)> {
         let own_bytes =
             Some(order.task.spec.resources.limits.memory_bytes).filter(|bytes| *bytes > 0);

@@ -1,11 +1,12 @@
 //! Runs a program in a root of its own, for no longer than its caller lives.
 //!
-//! A repository is hostile, and restic restores as root. So its root is a read-only tmpfs with the system's libraries
-//! and the few paths that one call needs. It has no `/proc`, whose links lead to other roots, and no usable devices.
-//! The key for ssh is in that tmpfs, which no other process sees.
+//! A repository is hostile, and restic restores as root. So its root is a read-only tmpfs with the
+//! system's libraries and the few paths that one call needs. It has no `/proc`, whose links lead to
+//! other roots, and no usable devices. The key for ssh is in that tmpfs, which no other process
+//! sees.
 //!
-//! This confines the paths that a repository names. restic keeps its capabilities, without which it could not read and
-//! restore `trusted.*` attributes.
+//! This confines the paths that a repository names. restic keeps its capabilities, without which it
+//! could not read and restore `trusted.*` attributes.
 
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
@@ -41,7 +42,8 @@ const SYSTEM: &[&str] = &[
 ];
 /// The size of the program's `/tmp`.
 const SCRATCH_BYTES_MAX: u64 = 1 << 30;
-/// Where a child of the program may write its errors. restic drops those of an ssh that ends too quickly.
+/// Where a child of the program may write its errors. restic drops those of an ssh that ends too
+/// quickly.
 pub(super) const CHILD_LOG: &str = "/tmp/child.log";
 /// The end of the standard error that is kept.
 const STDERR_BYTES_MAX: usize = 8 << 10;
@@ -49,7 +51,8 @@ const STDERR_BYTES_MAX: usize = 8 << 10;
 const ACTIVITY_BYTES_MIN: u64 = 128 << 10;
 const ACTIVITY_PERIOD: Duration = Duration::from_secs(5);
 const NICENESS: i32 = 5;
-/// The lowest level of the class "best effort". The class "idle" would never finish beside a busy database.
+/// The lowest level of the class "best effort". The class "idle" would never finish beside a busy
+/// database.
 const IO_PRIORITY: libc::c_int = (2 << 13) | 7;
 
 /// A program with all that it sees. It has no `Debug`, because it holds credentials.
@@ -91,7 +94,8 @@ impl Jail {
     pub(super) async fn start(self) -> io::Result<Started> {
         let (started, starting) = oneshot::channel();
         let runtime = tokio::runtime::Handle::current();
-        // Namespaces and priorities belong to a thread. The kernel kills the program when this thread ends.
+        // Namespaces and priorities belong to a thread. The kernel kills the program when this
+        // thread ends.
         std::thread::Builder::new().name("shoal-restic".to_owned()).spawn(move || {
             let _context = runtime.enter();
             match self.enter().and_then(|()| self.command().spawn()) {
@@ -100,7 +104,8 @@ impl Jail {
             }
         })?;
         let (process, stdin, stdout) = starting.await.map_err(io::Error::other)??;
-        // The daemon's unit makes its children the last choice of the OOM killer, and a backup must not cost a database.
+        // The daemon's unit makes its children the last choice of the OOM killer, and a backup must
+        // not cost a database.
         if let Err(err) = fs::write(format!("/proc/{}/oom_score_adj", process.pid), "500") {
             tracing::debug!(%err, "failed to raise the OOM score of restic");
         }
@@ -117,7 +122,8 @@ impl Jail {
         root.scratch_directory("/tmp", SCRATCH_BYTES_MAX)?;
         Sandbox::new().root(root).hostname(&self.hostname).enter()?;
         if self.gives_way {
-            // SAFETY: both calls take integers and touch no memory. A failure only leaves the priority as it is.
+            // SAFETY: both calls take integers and touch no memory. A failure only leaves the
+            // priority as it is.
             unsafe {
                 libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS);
                 libc::syscall(libc::SYS_ioprio_set, 1, 0, IO_PRIORITY);
@@ -173,7 +179,8 @@ fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
 }
 
 impl Process {
-    /// Waits for the end. It gives up only on a program that is silent for `silence_max`, never on a slow one.
+    /// Waits for the end. It gives up only on a program that is silent for `silence_max`, never on
+    /// a slow one.
     pub(super) async fn finish(&mut self, silence_max: Duration) -> Ended {
         let (mut error_output, mut chunk) = (Vec::new(), vec![0; STDERR_BYTES_MAX]);
         let pid = self.pid;
@@ -197,7 +204,8 @@ impl Process {
     }
 
     fn kill(&self) {
-        // Given the time to wind down, restic could still save a snapshot of files that are being removed.
+        // Given the time to wind down, restic could still save a snapshot of files that are being
+        // removed.
         if let Err(err) = killpg(self.pid, Signal::SIGKILL) {
             tracing::trace!(%err, "restic had ended already");
         }
@@ -210,8 +218,8 @@ impl Drop for Process {
     }
 }
 
-/// Returns once the process has hardly read or written for `limit`. Its output would not tell: some commands print
-/// nothing while they work, and others print their progress while they make none.
+/// Returns once the process has hardly read or written for `limit`. Its output would not tell: some
+/// commands print nothing while they work, and others print their progress while they make none.
 async fn silence(pid: Pid, limit: Duration) {
     let mut since = Instant::now();
     let mut mark = 0;

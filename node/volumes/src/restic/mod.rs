@@ -1,6 +1,8 @@
-//! The program restic, version 0.14 or newer. Each call runs in a [`jail`], and ends when its future is dropped.
+//! The program restic, version 0.14 or newer. Each call runs in a [`jail`], and ends when its
+//! future is dropped.
 //!
-//! Credentials are never on a command line or a disk. Reading takes no lock, so it changes nothing in a repository.
+//! Credentials are never on a command line or a disk. Reading takes no lock, so it changes nothing
+//! in a repository.
 
 mod check;
 mod jail;
@@ -31,7 +33,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::ChildStdout;
 use tokio::time::{Instant, sleep};
 
-/// The directory that a volume's files have in a snapshot. As an entry of its own, it keeps its owner and its mode.
+/// The directory that a volume's files have in a snapshot. As an entry of its own, it keeps its
+/// owner and its mode.
 const VOLUME: &str = "/volume";
 /// Where a restore puts that directory.
 const RESTORED_VOLUME: &str = "/restored/volume";
@@ -40,13 +43,16 @@ const FOLDER: &str = "/repository";
 const SSH: &str = "/ssh -F /dev/null -i /ssh-key -o IdentitiesOnly=yes -o BatchMode=yes -o StrictHostKeyChecking=yes \
                    -o UserKnownHostsFile=/known-hosts -o ConnectTimeout=30 -o ServerAliveInterval=60";
 
-/// The longest silence of a call that only looks. New versions would ask an unreachable server for a quarter of an hour.
+/// The longest silence of a call that only looks. New versions would ask an unreachable server for
+/// a quarter of an hour.
 const LOOK_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The longest silence of a transfer. restic's own retries end sooner.
 const WORK_SILENCE_MAX: Duration = Duration::from_secs(20 * 60);
-/// How long a backup waits for a lock. That of a machine that has died counts as stale after half an hour.
+/// How long a backup waits for a lock. That of a machine that has died counts as stale after half
+/// an hour.
 const BACKUP_LOCK_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
-/// How long the removal of old backups waits for those of other volumes to end. The next backup tries again.
+/// How long the removal of old backups waits for those of other volumes to end. The next backup
+/// tries again.
 const THINNING_LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 const LOCK_PAUSE_FIRST: Duration = Duration::from_millis(250);
 const LOCK_PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -54,7 +60,8 @@ const LOCK_PAUSE_MAX: Duration = Duration::from_secs(15);
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// The exit code of a backup that has left out files which it could not read.
 const INCOMPLETE: i32 = 3;
-/// The most snapshots that are removed at a time. Each is an argument, and the next backup goes on with the rest.
+/// The most snapshots that are removed at a time. Each is an argument, and the next backup goes on
+/// with the rest.
 const FORGOTTEN_MAX: usize = 5_000;
 
 /// Makes the content of a backup, once for each attempt.
@@ -139,8 +146,8 @@ impl Restic {
         Ok(Self { location: location.to_owned(), folder, jail })
     }
 
-    /// Signs the locks. restic takes a lock for stale if it has this host's name and its process is gone, so two
-    /// machines of one name would break each other's.
+    /// Signs the locks. restic takes a lock for stale if it has this host's name and its process is
+    /// gone, so two machines of one name would break each other's.
     pub(crate) fn on_node(mut self, node_id: NodeId) -> Self {
         self.jail.hostname = format!("shoal-{node_id}");
         self
@@ -183,9 +190,9 @@ impl Restic {
         }
     }
 
-    /// Makes a repository where [`Self::exists`] has found none, unless that is a loss. `backups` are those that the
-    /// caller has made there, perhaps `on_another_node`, whose folder this one need not see. Returns a warning then.
-    /// Only for a folder may two callers do this at once.
+    /// Makes a repository where [`Self::exists`] has found none, unless that is a loss. `backups`
+    /// are those that the caller has made there, perhaps `on_another_node`, whose folder this one
+    /// need not see. Returns a warning then. Only for a folder may two callers do this at once.
     pub(crate) async fn create(
         &self,
         backups: &Backups,
@@ -282,7 +289,8 @@ impl Restic {
         }
     }
 
-    /// Removes snapshots by their ids. If it `prunes`, it also frees the space that no snapshot needs any more.
+    /// Removes snapshots by their ids. If it `prunes`, it also frees the space that no snapshot
+    /// needs any more.
     pub(crate) async fn remove(&self, snapshots: &[String], prunes: bool) -> Result<()> {
         let mut forget = Call::writing(&["forget"]);
         forget.args.extend(snapshots.iter().take(FORGOTTEN_MAX).cloned());
@@ -294,8 +302,8 @@ impl Restic {
         Ok(())
     }
 
-    /// The snapshots with `tag`, the oldest first. A damaged one may have any tag. It is an error if the caller
-    /// `needs_all`, and otherwise must not keep the good ones from being restored.
+    /// The snapshots with `tag`, the oldest first. A damaged one may have any tag. It is an error
+    /// if the caller `needs_all`, and otherwise must not keep the good ones from being restored.
     pub(crate) async fn snapshots(&self, tag: &str, needs_all: bool) -> Result<Vec<Snapshot>> {
         let call =
             Call::reading(&["snapshots", "--json", &format!("--tag={tag}")], LOOK_SILENCE_MAX);
@@ -321,7 +329,8 @@ impl Restic {
         })
     }
 
-    /// Fills the empty `dir` with a volume's snapshot, and compares what was written with the snapshot's hashes.
+    /// Fills the empty `dir` with a volume's snapshot, and compares what was written with the
+    /// snapshot's hashes.
     pub(crate) async fn restore(&self, snapshot: &Snapshot, dir: &Path) -> Result<()> {
         let mut call = Call::reading(
             &["restore", &snapshot.id, "--target=/restored", "--verify"],
@@ -347,8 +356,8 @@ impl Restic {
         let (mut process, _, stdout) =
             self.jail_for(&call).start().await.map_err(|err| self.unstarted(&err))?;
         let (ended, consumed) = tokio::join!(process.finish(call.silence_max), consume(stdout));
-        // If `consume` fails and closes the pipe, restic dies of SIGPIPE and prints nothing. So anything that it has
-        // printed is the real cause.
+        // If `consume` fails and closes the pipe, restic dies of SIGPIPE and prints nothing. So
+        // anything that it has printed is the real cause.
         if consumed.is_err() && !ended.error_output.trim().is_empty() {
             self.check("restore from", &ended)?;
         }
@@ -365,18 +374,21 @@ impl Restic {
                 return Ok((ended, output));
             }
             self.check("unlock", &self.run(&Call::writing(&["unlock"])).await?.0)?;
-            // The jitter keeps two nodes that have locked each other out from coming back at the same time.
+            // The jitter keeps two nodes that have locked each other out from coming back at the
+            // same time.
             sleep(backoff.next_pause()).await;
         }
     }
 
     async fn run(&self, call: &Call<'_>) -> Result<(Ended, Vec<u8>)> {
-        // This is asked first. After a failed start, the backup of another volume may have made the folder.
+        // This is asked first. After a failed start, the backup of another volume may have made the
+        // folder.
         if self.lacks_folder().await {
             return Ok((Ended { code: Some(10), error_output: String::new() }, Vec::new()));
         }
         let mut input = call.feed.map(|feed| feed()).transpose()?;
-        // The input is declared first, and so closed after the kill. restic would take its end for the end of the file.
+        // The input is declared first, and so closed after the kill. restic would take its end for
+        // the end of the file.
         let mut stdin;
         let started = self.jail_for(call).start().await;
         let (mut process, pipe, stdout) = started.map_err(|err| self.unstarted(&err))?;
@@ -419,8 +431,8 @@ impl Restic {
             .clone()
             .map(|from| Bind::new(from, FOLDER).writable(call.writes).without_symlinks());
         jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
-        // Only these long calls get a low priority. A user waits for a list or a restore, and other nodes wait for the
-        // short calls that hold a lock.
+        // Only these long calls get a low priority. A user waits for a list or a restore, and other
+        // nodes wait for the short calls that hold a lock.
         let command = call.args.iter().find(|arg| !arg.starts_with('-'));
         jail.gives_way |=
             command.is_some_and(|command| ["backup", "prune", "check"].contains(&command.as_str()));
@@ -479,7 +491,8 @@ async fn lock_folder(folder: PathBuf) -> Result<File> {
             made => made.map_err(VolumeError::disk("create the repository", &folder))?,
         }
         let path = folder.join(".init-lock");
-        // Others may write to the folder, so the name could be a link to any file of this node, or a pipe.
+        // Others may write to the folder, so the name could be a link to any file of this node, or
+        // a pipe.
         let mut options = File::options();
         options.create(true).append(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
         let file = options.open(&path).map_err(VolumeError::disk("create", &path))?;
@@ -489,7 +502,8 @@ async fn lock_folder(folder: PathBuf) -> Result<File> {
     .await
 }
 
-/// Old versions would put a new key beside the remains of a repository, which makes them unreadable for good.
+/// Old versions would put a new key beside the remains of a repository, which makes them unreadable
+/// for good.
 fn require_unused(folder: &Path) -> Result<()> {
     let is_used =
         |part: &&str| fs::read_dir(folder.join(part)).is_ok_and(|mut it| it.next().is_some());

@@ -1,4 +1,5 @@
-//! What restic prints, in all versions from 0.14. It comes from a repository, so none of it is trusted.
+//! What restic prints, in all versions from 0.14. It comes from a repository, so none of it is
+//! trusted.
 
 use super::jail::Ended;
 use serde::Deserialize;
@@ -59,7 +60,8 @@ pub(super) fn gist(error_output: &str) -> String {
     }
     let plain =
         |line: &str| serde_json::from_str(line).map_or(line.to_owned(), |line: Line| line.message);
-    // Without a terminal, old versions complain about it before they start ssh. ssh draws a frame around its alarm.
+    // Without a terminal, old versions complain about it before they start ssh. ssh draws a frame
+    // around its alarm.
     let is_noise = |line: &str| {
         line.trim().is_empty() || line.contains("unable to open tty") || line.contains("@@@@")
     };

@@ -14,7 +14,8 @@ impl Restic {
         self
     }
 
-    /// Sends a file of a volume's snapshot to `chunks`. Only success means that all of it was sent, and has its hashes.
+    /// Sends a file of a volume's snapshot to `chunks`. Only success means that all of it was sent,
+    /// and has its hashes.
     pub(crate) async fn dump(
         &self,
         snapshot: &str,

@@ -1,7 +1,8 @@
-//! Lets this daemon's traffic through other programs' chains. An accept in our own tables does not overrule their drops.
+//! Lets this daemon's traffic through other programs' chains. An accept in our own tables does not
+//! overrule their drops.
 //!
-//! Only rules with our comment are ever added to such a chain, or removed from it. firewalld is asked instead, because
-//! since version 2.2 the kernel lets nobody else change its table.
+//! Only rules with our comment are ever added to such a chain, or removed from it. firewalld is
+//! asked instead, because since version 2.2 the kernel lets nobody else change its table.
 
 use super::decisions::Decisions;
 use super::gate::OwnLink;
@@ -31,7 +32,8 @@ pub(super) struct Accepts<'a> {
 }
 
 impl Accepts<'_> {
-    /// Makes our rules in each chain exactly those that it needs. A chain that refuses doesn't stop the others.
+    /// Makes our rules in each chain exactly those that it needs. A chain that refuses doesn't stop
+    /// the others.
     pub(super) fn settle(
         &self,
         firewall: &Firewall,
@@ -82,7 +84,8 @@ impl Accepts<'_> {
             }
         }
         if hook == Hook::Input && !self.links.is_empty() {
-            // Probes, the tunnel and relayed control traffic are all UDP. The host's TCP services stay closed to nodes.
+            // Probes, the tunnel and relayed control traffic are all UDP. The host's TCP services
+            // stay closed to nodes.
             let mesh = OwnLink::Named(self.names.mesh.clone());
             add("from other nodes".to_owned(), mesh.entering().protocol(Transport::Udp.number()));
         }
@@ -109,8 +112,8 @@ pub(super) fn stopped_by_firewalld(firewall: &Firewall, links: &[OwnLink]) -> Op
     Some(links.iter().filter(stopped).cloned().collect())
 }
 
-/// Adds interfaces to firewalld's zone `trusted`, or removes them: `verb` is `add` or `remove`. This changes only its
-/// runtime configuration.
+/// Adds interfaces to firewalld's zone `trusted`, or removes them: `verb` is `add` or `remove`.
+/// This changes only its runtime configuration.
 pub(super) fn trust(verb: &str, links: &[OwnLink]) -> io::Result<()> {
     if links.is_empty() {
         return Ok(());

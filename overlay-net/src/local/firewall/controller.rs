@@ -38,7 +38,8 @@ struct State {
     read: Option<(u32, Instant)>,
     /// Since when the gate has chains whose firewall is gone.
     outlived: Option<Instant>,
-    /// The interfaces that firewalld last refused to trust, and when. Each attempt starts a Python program.
+    /// The interfaces that firewalld last refused to trust, and when. Each attempt starts a Python
+    /// program.
     refused: Option<(Vec<OwnLink>, Instant)>,
     session: Session,
     /// For questions, whose answers must not mix with those of a transaction.
@@ -71,8 +72,8 @@ impl FirewallController {
         Self(Arc::new(Shared { tag, manage, open_published_ports, state: Mutex::default() }))
     }
 
-    /// Follows changes of the firewall. If nothing in nftables has changed, this costs one request to the kernel.
-    /// Whoever writes a table that publishes ports calls this first.
+    /// Follows changes of the firewall. If nothing in nftables has changed, this costs one request
+    /// to the kernel. Whoever writes a table that publishes ports calls this first.
     ///
     /// # Errors
     /// The rules can't be read, or the gate can't be written. The gate then stays as it was.
@@ -94,8 +95,9 @@ impl FirewallController {
             .is_some_and(|mut state| matches!(state.unread_generation(), Ok(None)))
     }
 
-    /// Sentences about chains that stop containers' traffic, about ports that are closed, and about rules that don't
-    /// protect `published`. Programs of the host listen on `served`, so all rules apply there.
+    /// Sentences about chains that stop containers' traffic, about ports that are closed, and about
+    /// rules that don't protect `published`. Programs of the host listen on `served`, so all rules
+    /// apply there.
     pub fn warnings(&self, published: &[ListenPort], served: &[ListenPort]) -> Vec<String> {
         let firewall = match self.follow().and_then(|()| Firewall::read()) {
             Ok(firewall) => firewall,
@@ -136,7 +138,8 @@ impl FirewallController {
         self.follow()
     }
 
-    /// Removes the gate and the accept rules, unless the cluster's table is still there to publish ports.
+    /// Removes the gate and the accept rules, unless the cluster's table is still there to publish
+    /// ports.
     pub(crate) fn remove(&self) -> Result<(), NftError> {
         if nft::table_exists(FAMILY_INET, &LinkNames::of(&self.0.tag).table)? {
             return self.set_bridges(std::iter::empty());
@@ -199,7 +202,8 @@ impl FirewallController {
         Ok(())
     }
 
-    /// A failure is not an error of the daemon: [`Self::warnings`] names the chains that still drop.
+    /// A failure is not an error of the daemon: [`Self::warnings`] names the chains that still
+    /// drop.
     fn write_accepts(&self, state: &mut State, firewall: &Firewall) {
         let links = if self.0.manage { &state.links[..] } else { &[] };
         let accepts = Accepts {

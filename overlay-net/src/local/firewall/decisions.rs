@@ -1,4 +1,5 @@
-//! Flattens a firewall's chain, with all chains that it leads to, into one list of verdicts for new connections. Pure.
+//! Flattens a firewall's chain, with all chains that it leads to, into one list of verdicts for new
+//! connections. Pure.
 
 use super::expressions::{self, Action, Outcome, Unreadable};
 use super::flows::{Condition, Field, Flows, Ranges, port_span, span};
@@ -7,8 +8,8 @@ use super::tables::{BaseChain, Table};
 use crate::nft::Family;
 use std::collections::BTreeSet;
 
-/// Bounds on the rules that one walk runs, on the verdicts that it lists, and on nested jumps (the kernel allows 16).
-/// Connections that a walk has not decided by then count as dropped.
+/// Bounds on the rules that one walk runs, on the verdicts that it lists, and on nested jumps (the
+/// kernel allows 16). Connections that a walk has not decided by then count as dropped.
 const RULES_MAX: usize = 50_000;
 const VERDICTS_MAX: usize = 4_096;
 const DEPTH_MAX: usize = 32;
@@ -106,8 +107,8 @@ impl Decisions {
         self.accepts_some(port) && self.verdicts.iter().any(names_clients)
     }
 
-    /// Whether the port is open to strangers, or a rule opens just this port to certain clients. A rule that opens all
-    /// ports to a few clients says nothing about this one.
+    /// Whether the port is open to strangers, or a rule opens just this port to certain clients. A
+    /// rule that opens all ports to a few clients says nothing about this one.
     pub(super) fn opens(&self, port: u16) -> bool {
         let deciding = self.verdicts.iter().find(|(flows, accepted)| {
             let [sources, destinations, ports] = Field::ALL.map(|field| flows.get(field));
@@ -134,8 +135,8 @@ struct Walk<'a> {
 impl Walk<'_> {
     /// Lists the verdicts of a chain for the connections `live`. `None`: a bound was reached.
     ///
-    /// Connections that got a verdict may stay in `live`, since only their first verdict counts. Those that leave the
-    /// chain without one must be taken out.
+    /// Connections that got a verdict may stay in `live`, since only their first verdict counts.
+    /// Those that leave the chain without one must be taken out.
     fn chain(&mut self, name: &str, mut live: Condition, depth: usize) -> Option<()> {
         if depth > DEPTH_MAX {
             return None;
@@ -256,7 +257,8 @@ impl Walk<'_> {
         let verdicts = &mut self.found.verdicts;
         for flows in connections.parts() {
             let is_complete = verdicts.last().is_some_and(|(last, _)| *last == Flows::any());
-            // Firewalls accept multicast to some ports, which does not open those at the machine's addresses.
+            // Firewalls accept multicast to some ports, which does not open those at the machine's
+            // addresses.
             if !is_complete && flows.get(Field::Destination).overlaps(unicast) {
                 verdicts.push((flows.clone(), accepted));
             }

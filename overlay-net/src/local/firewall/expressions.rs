@@ -1,7 +1,9 @@
-//! Runs one rule of a firewall on a [`Packet`]: which connections it matches, and what it does with them. Pure.
+//! Runs one rule of a firewall on a [`Packet`]: which connections it matches, and what it does with
+//! them. Pure.
 //!
-//! A rule that depends on anything else, such as the time or a client's recent connections, matches nothing, and is
-//! returned as [`Unreadable`]. The numbers of attributes are those of the kernel's `nf_tables.h`.
+//! A rule that depends on anything else, such as the time or a client's recent connections, matches
+//! nothing, and is returned as [`Unreadable`]. The numbers of attributes are those of the kernel's
+//! `nf_tables.h`.
 
 use super::flows::Condition;
 use super::iptables;
@@ -28,7 +30,8 @@ pub(super) enum Action {
 /// What a rule does.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// The connections and their action. A map of verdicts gives several results, of which the first counts.
+    /// The connections and their action. A map of verdicts gives several results, of which the
+    /// first counts.
     pub(super) results: Vec<(Condition, Action)>,
     /// If this is set, there are no results.
     pub(super) unreadable: Option<Unreadable>,

@@ -17,8 +17,9 @@ impl Field {
 
 /// Ranges of numbers that are sorted, and neither overlap nor touch.
 ///
-/// A value's bytes are the *high* bytes of its number, and it covers all numbers that begin so. Ports and the addresses
-/// of both families therefore share one arithmetic, and "any value" is the same for all.
+/// A value's bytes are the *high* bytes of its number, and it covers all numbers that begin so.
+/// Ports and the addresses of both families therefore share one arithmetic, and "any value" is the
+/// same for all.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ranges(Vec<Span>);
 
@@ -70,7 +71,8 @@ impl Ranges {
     }
 }
 
-/// The numbers of all values from `first` to `last`, which are in network order and have at most 16 bytes.
+/// The numbers of all values from `first` to `last`, which are in network order and have at most 16
+/// bytes.
 pub(super) fn span(first: &[u8], last: &[u8]) -> Span {
     let number = |bytes: &[u8], rest| {
         let mut all = [rest; 16];
@@ -124,7 +126,8 @@ impl Condition {
         Self(Vec::from_iter(holds.then(Flows::any)))
     }
 
-    /// Sets that limit only the same one field become one, so a long list of addresses stays one set.
+    /// Sets that limit only the same one field become one, so a long list of addresses stays one
+    /// set.
     pub(super) fn any_of(all: impl IntoIterator<Item = Flows>) -> Self {
         let mut single = Field::ALL.map(|_| Vec::new());
         let mut rest = Vec::new();

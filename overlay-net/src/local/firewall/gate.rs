@@ -1,7 +1,8 @@
-//! The gate: a table of ours that gives a connection to a published port the verdict that the firewall's input chains
-//! would give it. Pure.
+//! The gate: a table of ours that gives a connection to a published port the verdict that the
+//! firewall's input chains would give it. Pure.
 //!
-//! It does not depend on what is published, so a new port is never open before the gate knows of it.
+//! It does not depend on what is published, so a new port is never open before the gate knows of
+//! it.
 
 use super::decisions::Decisions;
 use super::flows::{Field, Flows, Ranges};
@@ -17,7 +18,8 @@ use crate::nft::{
 use crate::plan::{GROUP_BITS, GROUP_MASK};
 use std::collections::BTreeMap;
 
-/// For each input chain that drops something in one family, by a name for it: the chains that repeat it.
+/// For each input chain that drops something in one family, by a name for it: the chains that
+/// repeat it.
 pub(super) type Gate = BTreeMap<String, BTreeMap<String, ChainModel>>;
 
 /// One of this daemon's interfaces, or all whose names start alike.
@@ -94,7 +96,8 @@ pub(super) fn plan(firewall: &Firewall, own: &[OwnLink]) -> Gate {
     gate
 }
 
-/// Sends new connections from outside that NAT has led to one of our interfaces to the chain `ports`.
+/// Sends new connections from outside that NAT has led to one of our interfaces to the chain
+/// `ports`.
 fn entrance(family: Family, own: &[OwnLink], ports: &str) -> Vec<Rule> {
     let of_member_beside = Rule::default()
         .with(Expr::meta(Meta::InputGroup, REG0))
@@ -124,8 +127,8 @@ fn verdicts(table: &Table, base: &BaseChain, family: Family, link: &Link) -> Vec
     rules
 }
 
-/// Rules that together match `flows`. NAT has changed the destination by now, so they ask connection tracking for the
-/// original one.
+/// Rules that together match `flows`. NAT has changed the destination by now, so they ask
+/// connection tracking for the original one.
 fn matching(family: Family, transport: Transport, flows: &Flows) -> Vec<Rule> {
     let [sources, destinations, ports] = Field::ALL.map(|field| flows.get(field));
     let mut rule = Rule::default().family(family).protocol(transport.number());
@@ -139,7 +142,8 @@ fn matching(family: Family, transport: Transport, flows: &Flows) -> Vec<Rule> {
     if ports.is_any() {
         return vec![rule];
     }
-    // Each range has its own rule, because `nft` 1.0.6 lists a set of original ports in a form that it can't load.
+    // Each range has its own rule, because `nft` 1.0.6 lists a set of original ports in a form that
+    // it can't load.
     let to_ports = ports.spans().iter().map(|(first, last)| {
         let [first, last] = [first, last].map(|number| leading_bytes(*number, 2));
         let rule = rule.clone().with(Expr::original_port(REG0));

@@ -1,10 +1,12 @@
-//! The extensions that `iptables` puts into nftables rules. Their data are the structs of the kernel's `xt_*.h`.
+//! The extensions that `iptables` puts into nftables rules. Their data are the structs of the
+//! kernel's `xt_*.h`.
 
 use super::flows::{Condition, Field, Flows, Ranges, port_span};
 use super::packet::{SOURCE_PORT, STATE_NEW, TCP_SYN};
 use crate::nft::Expr;
 
-/// `struct xt_conntrack_mtinfo3`, and the offsets of `match_flags`, `invert_flags` and `state_mask` in it.
+/// `struct xt_conntrack_mtinfo3`, and the offsets of `match_flags`, `invert_flags` and `state_mask`
+/// in it.
 const CONNTRACK_BYTES: usize = 168;
 const CONNTRACK_FLAGS: usize = 146;
 const CONNTRACK_INVERT: usize = 148;
@@ -48,7 +50,8 @@ pub(super) fn condition(name: &str, revision: u32, data: &[u8]) -> Option<Condit
     Some(Condition::constant(holds))
 }
 
-/// `struct xt_multiport_v1`: a direction, a count, 15 ports, 15 flags that start a range, and the inversion.
+/// `struct xt_multiport_v1`: a direction, a count, 15 ports, 15 flags that start a range, and the
+/// inversion.
 fn multiport(data: &[u8]) -> Option<Condition> {
     const DESTINATION: u8 = 1;
     let [DESTINATION, count] = *data.first_chunk::<2>()? else { return None };

@@ -1,4 +1,5 @@
-//! The first packet of a new connection, as a firewall's rules see it. Its addresses and its port are left open.
+//! The first packet of a new connection, as a firewall's rules see it. Its addresses and its port
+//! are left open.
 
 use super::flows::{Condition, Field, Flows, Ranges, span};
 use crate::Transport;
@@ -98,8 +99,9 @@ impl Packet {
     }
 }
 
-/// The connections for which `operand` is from `first` to `last`. An operand of several fields is compared field by
-/// field. `None`: that depends on something unknown, or on a mask that is not a prefix.
+/// The connections for which `operand` is from `first` to `last`. An operand of several fields is
+/// compared field by field. `None`: that depends on something unknown, or on a mask that is not a
+/// prefix.
 pub(super) fn between(operand: &[Byte], first: &[u8], last: &[u8]) -> Option<Condition> {
     let same_field = |a: &Byte, b: &Byte| match (a, b) {
         (Byte::Open { .. }, Byte::Open { index, .. }) => *index != 0,

@@ -22,8 +22,8 @@ impl ChainName {
         Self { family: table.family_word(), table: table.name.clone(), chain: base.name.clone() }
     }
 
-    /// Whether a line that adds a rule to this chain can be appended to `conf`. If the file doesn't define the chain,
-    /// such a line keeps all of it from loading.
+    /// Whether a line that adds a rule to this chain can be appended to `conf`. If the file doesn't
+    /// define the chain, such a line keeps all of it from loading.
     fn is_defined_in(&self, conf: &str) -> bool {
         let lines = conf.lines().map(|line| line.split('#').next().unwrap_or_default());
         let words = lines.flat_map(|line| line.split([' ', '\t', '{']));
@@ -80,14 +80,16 @@ impl Program {
         }
     }
 
-    /// The shell command that opens these ports. With ufw, firewalld and [`NFTABLES_CONF`] it outlasts a reboot.
+    /// The shell command that opens these ports. With ufw, firewalld and [`NFTABLES_CONF`] it
+    /// outlasts a reboot.
     pub fn open_command(&self, transport: Transport, ports: &RangeInclusive<u16>) -> String {
         let dash = spell(ports, '-');
         let colon = spell(ports, ':');
         let rule = |chain| format!("insert rule {chain} {transport} dport {dash} accept");
         match self {
             Self::Ufw => format!("ufw allow {colon}/{transport}"),
-            // `--reload` would interrupt containers' new connections, and discard rules that are not permanent.
+            // `--reload` would interrupt containers' new connections, and discard rules that are
+            // not permanent.
             Self::Firewalld { zone } => {
                 let add = format!("firewall-cmd --zone={zone} --add-port={dash}/{transport}");
                 format!("{add} && {add} --permanent")

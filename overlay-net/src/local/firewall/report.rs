@@ -33,7 +33,8 @@ impl ListenPort {
         Self { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), transport, port }
     }
 
-    /// The port that a service publishes, at each of its addresses. A block of addresses counts as its first one.
+    /// The port that a service publishes, at each of its addresses. A block of addresses counts as
+    /// its first one.
     pub fn of_service(port: &PortConfig) -> Vec<Self> {
         let everywhere = Self::new(port.protocol.into(), port.published);
         let blocks = port.addrs.iter().map(|block| Self { address: block.addr(), ..everywhere });
@@ -69,7 +70,8 @@ impl Firewall {
         inbound.filter(|(_, it)| it.drops_by_default()).map(|(program, _)| program).collect()
     }
 
-    /// The programs that keep other machines from a port. One that a rule opens to certain clients counts as open.
+    /// The programs that keep other machines from a port. One that a rule opens to certain clients
+    /// counts as open.
     pub fn closing(&self, port: ListenPort) -> Vec<Program> {
         closing(&self.inbound(port.address, port.transport), port.port)
     }
@@ -87,7 +89,8 @@ impl Firewall {
         each.max().unwrap_or(PortAccess::Open)
     }
 
-    /// A sentence for each run of consecutive ports that are closed, with the command that opens it. At most 16.
+    /// A sentence for each run of consecutive ports that are closed, with the command that opens
+    /// it. At most 16.
     pub fn closed_ports(&self, ports: impl IntoIterator<Item = ListenPort>) -> Vec<String> {
         let ports: BTreeSet<_> =
             ports.into_iter().filter(|port| !port.address.is_loopback()).collect();
@@ -109,8 +112,8 @@ impl Firewall {
         warnings
     }
 
-    /// A sentence for each rule that can't be read and might drop connections to one of the ports, which are open in
-    /// spite of it. At most 16.
+    /// A sentence for each rule that can't be read and might drop connections to one of the ports,
+    /// which are open in spite of it. At most 16.
     pub fn skipped_rules(&self, published: &[ListenPort]) -> Vec<String> {
         let exposed = published.iter().filter(|port| !port.address.is_loopback());
         let ports = Vec::from_iter(exposed.copied().collect::<BTreeSet<_>>());
@@ -127,7 +130,8 @@ impl Firewall {
         warnings.take(WARNINGS_MAX).collect()
     }
 
-    /// The first packets of connections to an address, by each family and interface that leads there.
+    /// The first packets of connections to an address, by each family and interface that leads
+    /// there.
     fn packets_to(&self, address: IpAddr, transport: Transport) -> Vec<Packet> {
         let packet =
             |family, link: &Link| Packet { input: link.clone(), ..Packet::new(family, transport) };
@@ -142,7 +146,8 @@ impl Firewall {
         links.values().flat_map(|link| Family::BOTH.map(|family| packet(family, link))).collect()
     }
 
-    /// The names of the unreadable rules, each with a port that it concerns and that no other rule closes.
+    /// The names of the unreadable rules, each with a port that it concerns and that no other rule
+    /// closes.
     fn skipped_for(&self, packet: &Packet, ports: &[ListenPort]) -> Vec<(String, u16)> {
         let chains = self.chains(Hook::Input).filter(|(table, _)| table.sees(packet.family));
         let decided = chains.map(|(table, base)| (table, Decisions::of(table, base, packet)));
@@ -161,8 +166,8 @@ impl Firewall {
         found
     }
 
-    /// A sentence for each table of iptables-legacy that has a rule that drops, if a port is published that it might
-    /// be meant for.
+    /// A sentence for each table of iptables-legacy that has a rule that drops, if a port is
+    /// published that it might be meant for.
     pub fn legacy_rule_warnings(published: &[ListenPort]) -> Vec<String> {
         if published.iter().all(|port| port.address.is_loopback()) {
             return Vec::new();
@@ -177,7 +182,8 @@ impl Firewall {
         warnings.collect()
     }
 
-    /// A sentence for each chain of iptables-legacy whose policy is to drop. Its rules can be neither read nor changed.
+    /// A sentence for each chain of iptables-legacy whose policy is to drop. Its rules can be
+    /// neither read nor changed.
     pub fn legacy_warnings() -> Vec<String> {
         let input = legacy::dropping(Hook::Input).map(|program| {
             format!(

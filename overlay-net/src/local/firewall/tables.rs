@@ -1,4 +1,5 @@
-//! Reads other programs' input and forward chains from nftables, with all that their rules refer to.
+//! Reads other programs' input and forward chains from nftables, with all that their rules refer
+//! to.
 //!
 //! The numbers of attributes are those of the kernel's `nf_tables.h`.
 
@@ -8,7 +9,8 @@ use crate::nft::listing::{
 use crate::nft::{Attrs, FAMILY_INET, Family, NftError, attributes};
 use std::collections::BTreeMap;
 
-/// A larger set is not understood. Such sets are block lists, and each change of one would rewrite the gate.
+/// A larger set is not understood. Such sets are block lists, and each change of one would rewrite
+/// the gate.
 const SET_ELEMENTS_MAX: usize = 4_096;
 const TABLE_DORMANT: u32 = 1;
 
@@ -64,7 +66,8 @@ impl Table {
         }
     }
 
-    /// Whether `iptables` made it. That program refuses a table with expressions that it would not write itself.
+    /// Whether `iptables` made it. That program refuses a table with expressions that it would not
+    /// write itself.
     pub(super) fn is_of_iptables(&self) -> bool {
         let is_builtin = |base: &BaseChain| matches!(base.name.as_str(), "INPUT" | "FORWARD");
         self.family != FAMILY_INET && self.bases.iter().all(is_builtin)
@@ -136,8 +139,9 @@ fn read_table(family: u8, name: String, bases: Vec<BaseChain>) -> Result<Table, 
     Ok(Table { family, name, bases, chains, sets })
 }
 
-/// The kernel lists a range as two elements, of which the second is the key behind it. A range of several fields is one
-/// element with two keys. The catch-all element has no key, and comes last here.
+/// The kernel lists a range as two elements, of which the second is the key behind it. A range of
+/// several fields is one element with two keys. The catch-all element has no key, and comes last
+/// here.
 fn elements(messages: &[Vec<u8>]) -> Option<Vec<SetElement>> {
     const INTERVAL_END: u32 = 1;
     /// `NFT_DATA_VALUE_MAXLEN`.

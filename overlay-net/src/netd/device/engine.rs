@@ -29,7 +29,8 @@ const BATCHES_PER_TURN: usize = 32;
 const TIMER_PERIOD: Duration = Duration::from_millis(250);
 /// How long a peer without a session is given to answer a handshake.
 const HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
-/// Handshakes that are begun per timer period because there is no session; the rest waits for its turn.
+/// Handshakes that are begun per timer period because there is no session; the rest waits for its
+/// turn.
 const HANDSHAKES_PER_PERIOD: usize = 25;
 /// Bytes that WireGuard adds to a packet.
 const DATA_OVERHEAD: usize = 32;
@@ -221,7 +222,8 @@ impl Engine {
 
     /// Executes pending commands; returns whether one of them was to exit.
     fn obey(&mut self) -> bool {
-        // The counter only says that there is something in the queue; it may have been read already.
+        // The counter only says that there is something in the queue; it may have been read
+        // already.
         if let Err(errno) = self.wake.read() {
             tracing::trace!(%errno, "woken twice");
         }
@@ -436,8 +438,8 @@ impl Engine {
             self.peers.heard(number, from, length);
             self.send_waiting(number, from);
         } else if let Some((_, group)) = self.peers.both(number) {
-            // The initiator has proved its key, but only its first data packet proves its address. Until then this
-            // address is used only if no other is known.
+            // The initiator has proved its key, but only its first data packet proves its address.
+            // Until then this address is used only if no other is known.
             group.endpoint.get_or_insert(from);
         }
     }
@@ -484,8 +486,8 @@ impl Engine {
         }
     }
 
-    /// Starts handshakes with every key that a node may use now. When both ends change their keys at the same time,
-    /// neither answers to the old one.
+    /// Starts handshakes with every key that a node may use now. When both ends change their keys
+    /// at the same time, neither answers to the old one.
     fn begin_handshake(&mut self, group: usize) {
         for number in self.peers.tunnels_of(group) {
             let Some((tunnel, group)) = self.peers.both(number) else {

@@ -19,8 +19,9 @@ struct Flow {
     segment_bytes: usize,
 }
 
-/// Collects segments of one flow. The next packet is decrypted right behind the last payload, with its header over the
-/// end of that payload, which is put back when the header has been looked at: no payload is ever copied.
+/// Collects segments of one flow. The next packet is decrypted right behind the last payload, with
+/// its header over the end of that payload, which is put back when the header has been looked at:
+/// no payload is ever copied.
 #[derive(Debug)]
 pub(super) struct Merger {
     buffer: Box<[u8]>,
@@ -51,8 +52,8 @@ impl Merger {
         }
     }
 
-    /// Where to put the next packet, of at most `bytes`. It must be followed by [`Merger::accept`] or
-    /// [`Merger::cancel`].
+    /// Where to put the next packet, of at most `bytes`. It must be followed by [`Merger::accept`]
+    /// or [`Merger::cancel`].
     pub(super) fn slot(&mut self, bytes: usize, emit: &mut impl FnMut(&[u8])) -> &mut [u8] {
         let fits = self.end + bytes <= BASE + PACKET_BYTES_MAX;
         match self.flow {
@@ -83,7 +84,8 @@ impl Merger {
         self.buffer[slot..slot + header].copy_from_slice(&self.covered[..header]);
     }
 
-    /// Accepts the packet of `bytes` in the slot. Unless `more` may follow, it is not prepared for merging.
+    /// Accepts the packet of `bytes` in the slot. Unless `more` may follow, it is not prepared for
+    /// merging.
     pub(super) fn accept(&mut self, bytes: usize, more: bool, emit: &mut impl FnMut(&[u8])) {
         if self.slot == BASE {
             self.begin(bytes, more);
@@ -190,7 +192,8 @@ impl Flow {
         self.layout.transport == Transport::Tcp && packet[self.layout.flags_at()] & PSH != 0
     }
 
-    /// `None` unless `packet` is the next segment. Otherwise, whether it marks itself as the last one.
+    /// `None` unless `packet` is the next segment. Otherwise, whether it marks itself as the last
+    /// one.
     fn continues_with(&self, packet: &[u8]) -> Option<bool> {
         let layout = &self.layout;
         let payload = packet.len().checked_sub(layout.payload)?;

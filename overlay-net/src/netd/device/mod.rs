@@ -1,9 +1,10 @@
-//! WireGuard in this process: a TUN device, a UDP port, and one thread that carries packets between them.
+//! WireGuard in this process: a TUN device, a UDP port, and one thread that carries packets between
+//! them.
 //!
-//! The protocol's state (handshakes, keys, replay windows, timers) is boringtun's; sockets and batches are ours. A
-//! large packet from the kernel is split into segments in place, encrypted, and sent with one system call. An incoming
-//! batch is decrypted in place, merged, and passed to the kernel as one large packet. No queue and no second thread
-//! lies between.
+//! The protocol's state (handshakes, keys, replay windows, timers) is boringtun's; sockets and
+//! batches are ours. A large packet from the kernel is split into segments in place, encrypted, and
+//! sent with one system call. An incoming batch is decrypted in place, merged, and passed to the
+//! kernel as one large packet. No queue and no second thread lies between.
 
 mod engine;
 mod error;
@@ -41,7 +42,8 @@ pub(crate) struct UserDevice {
 }
 
 impl UserDevice {
-    /// Makes the device, or takes up a link of that name which an earlier process left, and sets it up.
+    /// Makes the device, or takes up a link of that name which an earlier process left, and sets it
+    /// up.
     pub(crate) async fn create(spec: DeviceSpec) -> Result<(Self, DeviceInfo), UserDeviceError> {
         let name = spec.name.clone();
         let (commands, queue) = sync_channel(COMMANDS_MAX);

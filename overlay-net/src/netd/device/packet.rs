@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-/// Bytes of the header that the kernel puts before each packet of a TUN device (`struct virtio_net_hdr`).
+/// Bytes of the header that the kernel puts before each packet of a TUN device
+/// (`struct virtio_net_hdr`).
 pub(super) const VNET_BYTES: usize = 10;
 /// Longest IP and TCP header without IP options: 40 + 60.
 pub(super) const HEADER_BYTES_MAX: usize = 120;
@@ -239,11 +240,12 @@ impl Layout {
     }
 }
 
-/// The one's complement sum of `bytes` as 16-bit words in the machine's byte order, on top of `start`. An odd last
-/// byte is padded with zero. The byte order does not matter as long as the result is stored in the same one.
+/// The one's complement sum of `bytes` as 16-bit words in the machine's byte order, on top of
+/// `start`. An odd last byte is padded with zero. The byte order does not matter as long as the
+/// result is stored in the same one.
 ///
-/// Words of 64 bits are added with the carry going round: that is the same sum, as 2^16 - 1 divides 2^64 - 1. Four of
-/// them at a time do not wait for each other.
+/// Words of 64 bits are added with the carry going round: that is the same sum, as 2^16 - 1 divides
+/// 2^64 - 1. Four of them at a time do not wait for each other.
 pub(super) fn sum(bytes: &[u8], start: u64) -> u64 {
     let mut lanes = [start, 0, 0, 0];
     let (blocks, rest) = bytes.as_chunks::<32>();

@@ -13,10 +13,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Handshakes per second, of all peers together, beyond which cookies are asked for. Each is looked at twice.
+/// Handshakes per second, of all peers together, beyond which cookies are asked for. Each is looked
+/// at twice.
 const HANDSHAKES_PER_SECOND: u64 = 400;
-/// How long the session of a replaced key, our own or the node's, still accepts packets. It also sends them while the
-/// new key has no session. This is longer than a handshake's second try.
+/// How long the session of a replaced key, our own or the node's, still accepts packets. It also
+/// sends them while the new key has no session. This is longer than a handshake's second try.
 const RETIRED_MAX: Duration = Duration::from_secs(10);
 /// A tunnel's number has this many bits on the wire; the rest counts its sessions.
 const TUNNELS_MAX: usize = 1 << 24;
@@ -51,8 +52,9 @@ pub(super) struct Group {
     tunnels: [Option<usize>; 2],
     /// The tunnel that packets are sent through.
     pub(super) active: usize,
-    /// Tunnels of replaced keys, and when they were retired. All are kept for [`RETIRED_MAX`]: when both ends change
-    /// their keys at once, the node may be sending by any of the three earlier pairs.
+    /// Tunnels of replaced keys, and when they were retired. All are kept for [`RETIRED_MAX`]: when
+    /// both ends change their keys at once, the node may be sending by any of the three earlier
+    /// pairs.
     retired: Vec<(usize, Instant)>,
     /// Where the node is.
     pub(super) endpoint: Option<SocketAddr>,
@@ -84,12 +86,14 @@ impl Group {
 pub(super) struct Peers {
     groups: Vec<Option<Group>>,
     tunnels: Vec<Option<Tunnel>>,
-    /// The numbers of removed tunnels, oldest first, so that a late packet for one does not reach its successor.
+    /// The numbers of removed tunnels, oldest first, so that a late packet for one does not reach
+    /// its successor.
     free: VecDeque<usize>,
     by_node: BTreeMap<NodeId, usize>,
     by_key: HashMap<[u8; 32], usize>,
     allowed: IpNetworkTable<usize>,
-    /// A cache of the last address looked up in each direction, and its node. All packets of a flow hit it.
+    /// A cache of the last address looked up in each direction, and its node. All packets of a flow
+    /// hit it.
     recent: [Option<(IpAddr, usize)>; 2],
 }
 
@@ -163,8 +167,8 @@ impl Peers {
         groups.flat_map(Group::each).collect()
     }
 
-    /// An authenticated packet came by this tunnel from `from`: the node is there. If it is by its next key, the node
-    /// has begun to use that, and never goes back.
+    /// An authenticated packet came by this tunnel from `from`: the node is there. If it is by its
+    /// next key, the node has begun to use that, and never goes back.
     pub(super) fn heard(&mut self, tunnel: usize, from: SocketAddr, bytes: usize) {
         if let Some((_, group)) = self.both(tunnel) {
             let by_new_key = group.sends_by_retired() && group.tunnels.contains(&Some(tunnel));
@@ -369,8 +373,8 @@ impl Peers {
         Some(place)
     }
 
-    /// Switches to a new key of our own, and returns the peers that need a handshake. Packets use the sessions of the
-    /// old key until the new key has one.
+    /// Switches to a new key of our own, and returns the peers that need a handshake. Packets use
+    /// the sessions of the old key until the new key has one.
     pub(super) fn set_own(&mut self, own: &OwnKey, now: Instant) -> Vec<usize> {
         let numbers: Vec<usize> = self.by_node.values().copied().collect();
         for number in &numbers {

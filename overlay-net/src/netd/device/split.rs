@@ -2,8 +2,9 @@
 
 use super::packet::{CWR, FIN, HEADER_BYTES_MAX, Layout, PSH, Transport, VnetHeader};
 
-/// A large packet on its way to be cut up. Segments are made in place, one after the other: the header of the next one
-/// is written over the end of the payload of the last, which is encrypted by then.
+/// A large packet on its way to be cut up. Segments are made in place, one after the other: the
+/// header of the next one is written over the end of the payload of the last, which is encrypted by
+/// then.
 #[derive(Debug)]
 pub(super) struct Split {
     layout: Layout,

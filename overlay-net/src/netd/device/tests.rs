@@ -45,7 +45,8 @@ fn segments(large: &[u8], segment_bytes: usize) -> Vec<Vec<u8>> {
     let mut segments = Vec::new();
     while let Some(segment) = split.next(&mut large) {
         segments.push(segment.to_vec());
-        // The next header overwrites part of this segment, so a segment that was handed out is never read again.
+        // The next header overwrites part of this segment, so a segment that was handed out is
+        // never read again.
     }
     segments
 }

@@ -1,4 +1,5 @@
-//! The TUN device: packets of up to 64 KiB in both directions, with the kernel's header before each.
+//! The TUN device: packets of up to 64 KiB in both directions, with the kernel's header before
+//! each.
 
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;

@@ -77,8 +77,8 @@ impl Udp {
         if ipv6 { self.ipv6.as_mut() } else { Some(&mut self.ipv4) }
     }
 
-    /// Sends `bytes` as datagrams of `datagram_bytes` each. `segmented` says whether the kernel may cut them; it is
-    /// cleared when the kernel can't on the way to this peer.
+    /// Sends `bytes` as datagrams of `datagram_bytes` each. `segmented` says whether the kernel may
+    /// cut them; it is cleared when the kernel can't on the way to this peer.
     pub(super) fn send(
         &self,
         to: SocketAddr,
@@ -127,7 +127,8 @@ impl UdpEnd {
     fn open(family: AddressFamily, address: &dyn SockaddrLike) -> nix::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = socket(family, SockType::Datagram, flags, None)?;
-        // As with the kernel's WireGuard, a packet that is too large for the path is fragmented, not dropped.
+        // As with the kernel's WireGuard, a packet that is too large for the path is fragmented,
+        // not dropped.
         if family == AddressFamily::Inet6 {
             setsockopt(&fd, sockopt::Ipv6V6Only, &true)?;
             set_number(&fd, libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_DONT)?;

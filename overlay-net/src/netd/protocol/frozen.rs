@@ -1,4 +1,5 @@
-//! The bytes that running netds speak. The greeting never changes; the rest only with a new `PROTOCOL_VERSION`.
+//! The bytes that running netds speak. The greeting never changes; the rest only with a new
+//! `PROTOCOL_VERSION`.
 
 use super::*;
 use crate::dns::{

@@ -1,4 +1,5 @@
-//! The store's `apply`. Each part of an input is an encoded command, for a store that has objects of most kinds.
+//! The store's `apply`. Each part of an input is an encoded command, for a store that has objects
+//! of most kinds.
 
 use super::target::{Target, hex_lines, joined, parts};
 use shoal_model::codec::{decode, encode};
@@ -47,7 +48,8 @@ fn imported(pages: Vec<Vec<u8>>) -> State {
     importer.finish().expect("the snapshot is complete")
 }
 
-/// The frozen samples have every action and field. The other seeds name the objects that the store has.
+/// The frozen samples have every action and field. The other seeds name the objects that the store
+/// has.
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = hex_lines("tests/formats", "model.txt");
     seeds.retain(|sample| decode::<Command>(sample).is_ok());

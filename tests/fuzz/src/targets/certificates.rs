@@ -1,4 +1,5 @@
-//! Certificates, keys, signing requests and join tokens. The first byte of an input chooses among them.
+//! Certificates, keys, signing requests and join tokens. The first byte of an input chooses among
+//! them.
 
 use super::target::{Target, first_parts, joined};
 use shoal_model::cluster::{Redacted, RootCa};

@@ -68,7 +68,8 @@ fn run(input: &[u8]) {
     }
 }
 
-/// Whatever is read can be shown, and can be sent on unchanged. Returns whether the bytes are a `T`.
+/// Whatever is read can be shown, and can be sent on unchanged. Returns whether the bytes are a
+/// `T`.
 fn round_trip<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) -> bool {
     let Ok(value) = decode::<T>(bytes) else { return false };
     let written = encode(&value).expect("what was read can be written");

@@ -1,4 +1,5 @@
-//! Compose files. An input has the form of a case in `lib/compose/golden`: `--- NAME` starts each file.
+//! Compose files. An input has the form of a case in `lib/compose/golden`: `--- NAME` starts each
+//! file.
 
 use super::target::{Target, files};
 use shoal_compose::compose_config;

@@ -1,4 +1,5 @@
-//! The containers' resolver. An input's two parts are a container's packet and the reply of a server outside.
+//! The containers' resolver. An input's two parts are a container's packet and the reply of a
+//! server outside.
 
 use super::target::{Target, first_parts, joined};
 use shoal_model::netstate::EndpointId;
@@ -33,7 +34,8 @@ fn run(input: &[u8]) {
     let has_additional_records = question[10..12] != [0, 0];
     assert!(answer.len() <= if has_additional_records { 4_096 } else { 512 });
     if answer != upstream {
-        // A forwarder passes unknown flags on (RFC 5625, section 4.1), also when it cuts an answer. The library refuses them.
+        // A forwarder passes unknown flags on (RFC 5625, section 4.1), also when it cuts an answer.
+        // The library refuses them.
         answer[3] &= !upstream.get(3).map_or(0, |flags| flags & RESERVED_FLAG);
         let packet = Packet::parse(&answer);
         // The library reads fewer types and classes than a client may ask for.

@@ -1,4 +1,5 @@
-//! Dockerfiles: syntax, checks, variables and settings. An input's second part is a `.dockerignore`.
+//! Dockerfiles: syntax, checks, variables and settings. An input's second part is a
+//! `.dockerignore`.
 
 use super::target::{Target, files, first_parts, joined};
 use shoal_dockerfile::{

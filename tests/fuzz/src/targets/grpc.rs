@@ -1,4 +1,5 @@
-//! gRPC's framing and protobuf. An input is the body of a call, and its parts travel in separate HTTP/2 frames.
+//! gRPC's framing and protobuf. An input is the body of a call, and its parts travel in separate
+//! HTTP/2 frames.
 
 use super::target::{Target, joined, parts};
 use shoal_buildkit::grpc::{self, Call, Channel, Handler, Status, code};

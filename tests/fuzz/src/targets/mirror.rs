@@ -1,4 +1,5 @@
-//! The stream of a volume's move: what a sender says to the receiver, and what the receiver answers.
+//! The stream of a volume's move: what a sender says to the receiver, and what the receiver
+//! answers.
 
 use super::target::{Target, fingerprint};
 use shoal_tree::mirror::{Limits, Pass, Receiver, Sender};

@@ -80,7 +80,8 @@ fn summary(entries: &[(Entry, Vec<u8>)]) -> Vec<(String, &[u8])> {
     entries.iter().map(|(entry, data)| (line(entry), &data[..])).collect()
 }
 
-/// Unpacks beside the folder `outside`, which an archive could reach as `../outside`, or by the absolute link `host`.
+/// Unpacks beside the folder `outside`, which an archive could reach as `../outside`, or by the
+/// absolute link `host`.
 fn stays_inside(archive: &[u8]) {
     let scratch = tempfile::tempdir().expect("a temporary folder");
     let [outside, layer, copy] = ["outside", "layer", "copy"].map(|name| scratch.path().join(name));

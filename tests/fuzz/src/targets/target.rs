@@ -3,7 +3,8 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// Separates the parts of an input. Unlike a length in front of each part, it survives the insertion of bytes.
+/// Separates the parts of an input. Unlike a length in front of each part, it survives the
+/// insertion of bytes.
 const SEPARATOR: &[u8] = b"\n~~~\n";
 
 pub(crate) struct Target {
@@ -36,7 +37,8 @@ pub(super) fn joined(parts: &[impl AsRef<[u8]>]) -> Vec<u8> {
     parts.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(SEPARATOR)
 }
 
-/// The contents of the files below a folder of the repository whose names end with `suffix`, ordered by path.
+/// The contents of the files below a folder of the repository whose names end with `suffix`,
+/// ordered by path.
 pub(super) fn files(folder: &str, suffix: &str) -> Vec<String> {
     // Two packages at different depths compile this file.
     let mut above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();

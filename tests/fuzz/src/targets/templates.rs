@@ -1,4 +1,5 @@
-//! Templates in specs, secrets and configs. An input's two parts are a template and the value of the label `a`.
+//! Templates in specs, secrets and configs. An input's two parts are a template and the value of
+//! the label `a`.
 
 use super::target::{Target, first_parts, joined};
 use shoal_model::template::{self, FileField};

@@ -22,7 +22,8 @@ const EXPECTED: Expected<'static> = Expected {
     now: Timestamp::from_seconds(1_800_000_000),
 };
 
-/// The input is tried as a token, as a set of keys, and as the two lines of a token that is then signed.
+/// The input is tried as a token, as a set of keys, and as the two lines of a token that is then
+/// signed.
 fn run(input: &[u8]) {
     let [ours, thief] = [1, 2].map(signer);
     let keys = KeySet::parse(published(&ours).as_bytes()).expect("our own keys");

@@ -1,4 +1,5 @@
-//! Traefik's labels. An input is a file of Traefik, and then the labels of each service, one on each line.
+//! Traefik's labels. An input is a file of Traefik, and then the labels of each service, one on
+//! each line.
 
 use super::target::{Target, joined, parts};
 use shoal_model::traefik::TraefikSettings;

@@ -98,7 +98,8 @@ impl Filter {
         pairs.collect()
     }
 
-    /// The virtual addresses of IPv4 or IPv6, with their backends in the shared maps and in their own chains.
+    /// The virtual addresses of IPv4 or IPv6, with their backends in the shared maps and in their
+    /// own chains.
     fn virtual_addresses(&self, version: u8) -> BTreeMap<String, BTreeSet<IpAddr>> {
         let mut found = self.backends(&format!("vip{version}"));
         for address in self.elements(&format!("virtual{version}")) {
@@ -152,7 +153,8 @@ fn joined(key: &Value) -> String {
     }
 }
 
-/// The permitted senders, the links, and the addresses treated as this host's containers must all agree.
+/// The permitted senders, the links, and the addresses treated as this host's containers must all
+/// agree.
 async fn containers(
     host: &Host,
     tag: &str,
@@ -202,8 +204,8 @@ fn in_network(store: &Store, service: &Service, network: &Network) -> BTreeSet<I
     ends.filter_map(|end| end.addresses.get(&network.id)).flatten().copied().collect()
 }
 
-/// Where a task's published ports lead to: its service's first network, and for IPv6, if that has none, the network that
-/// is there for these ports.
+/// Where a task's published ports lead to: its service's first network, and for IPv6, if that has
+/// none, the network that is there for these ports.
 fn behind_ports(service: &Service, end: &End) -> Vec<IpAddr> {
     let first = match service.networks.first() {
         Some(first) => end.addresses.get(first),

@@ -1,7 +1,8 @@
-//! Compares what the kernel of every live host has with what the managers' store says: nothing more, nothing less.
+//! Compares what the kernel of every live host has with what the managers' store says: nothing
+//! more, nothing less.
 //!
-//! The store is read by the API, the kernel by `nft`, `ip`, `wg` and what `shoal netd` says of its device. Nothing here uses
-//! the code that plans or applies networks: both could be wrong alike.
+//! The store is read by the API, the kernel by `nft`, `ip`, `wg` and what `shoal netd` says of its
+//! device. Nothing here uses the code that plans or applies networks: both could be wrong alike.
 
 mod host;
 mod store;
@@ -14,8 +15,8 @@ use std::time::Duration;
 use store::Store;
 pub(crate) use store::get;
 
-/// Longest time for an undisturbed cluster to come to rest: a lost host must be found dead, its tasks replaced, and its
-/// leases given back to the nodes that need them.
+/// Longest time for an undisturbed cluster to come to rest: a lost host must be found dead, its
+/// tasks replaced, and its leases given back to the nodes that need them.
 const REST_MAX: Duration = Duration::from_secs(20);
 
 /// Like [`crate::harness::with_cluster`], and in the end every live host matches the store.

@@ -136,7 +136,8 @@ impl Store {
         ends.filter(move |end| if has_listed { end.rotation } else { end.last_resort })
     }
 
-    /// The other nodes that a node knows: in its networks, behind published ports, and everybody if it is itself.
+    /// The other nodes that a node knows: in its networks, behind published ports, and everybody if
+    /// it is itself.
     pub(super) fn known_to(&self, node: &str) -> Vec<&Node> {
         let doors: BTreeSet<&str> = self
             .ends

@@ -22,7 +22,8 @@ fn root_port_holds_ten_thousand_connections_and_passes_datagrams() {
             || (TcpListener::bind("0.0.0.0:80").unwrap(), UdpSocket::bind("0.0.0.0:80").unwrap());
         let (listener, server) = Space::of_container(test, HOST, id.trim()).run(bind);
         Space::of_host(test, HOST).run(|| {
-            // The server's ends are closed after their answer, so that this process needs half as many descriptors.
+            // The server's ends are closed after their answer, so that this process needs half as
+            // many descriptors.
             let connect = |number: u32| {
                 let client = TcpStream::connect((
                     if number.is_multiple_of(10) { "::1" } else { "127.0.0.1" },

@@ -78,7 +78,8 @@ fn name_of(network: &Network) -> &str {
 }
 
 impl Layout {
-    /// A shop, a blog and an inner service, with every way around a guard that is known to have existed.
+    /// A shop, a blog and an inner service, with every way around a guard that is known to have
+    /// existed.
     pub(super) fn shop(test: &TestCluster) -> Self {
         let tcp = |port, addrs| {
             vec![Published { protocol: Protocol::Tcp, port, target: 81, addrs, allow: Vec::new() }]
@@ -91,7 +92,8 @@ impl Layout {
         };
         let route = |guard| Some(Route { port: 82, guard });
         let services = vec![
-            // A database that is published for its own machines only, and a stranger on the same node and on another.
+            // A database that is published for its own machines only, and a stranger on the same
+            // node and on another.
             service(0, &[0], tcp(5432, vec![LOOPBACK]), None),
             service(0, &[1], tcp(8001, Vec::new()), route(Guard::BasicAuth)),
             service(1, &[], tcp(8002, Vec::new()), None),
@@ -225,7 +227,8 @@ impl Layout {
                 Guard::Redirect => ",redirect=elsewhere.test".to_owned(),
             };
             line += &format!(" --route svc{index}.test{rest}");
-            // The test listens in the task only once it runs, and a task with data does not wait for its port.
+            // The test listens in the task only once it runs, and a task with data does not wait
+            // for its port.
             line += " --mount type=bind,src=/dev/null,dst=/data";
         }
         line + " --stop-signal KILL busybox sleep 100000"

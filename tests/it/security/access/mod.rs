@@ -1,7 +1,7 @@
 //! Who can reach a task, and what a task can reach.
 //!
-//! Clusters are made up, and every task, every node and an outsider try every way to every task. The kernel must do
-//! what [`rule::may_reach`] says.
+//! Clusters are made up, and every task, every node and an outsider try every way to every task.
+//! The kernel must do what [`rule::may_reach`] says.
 
 mod layout;
 mod metadata;
@@ -48,7 +48,8 @@ fn with_outsider(body: impl AsyncFnOnce(&mut TestCluster)) {
         test.wait_ready(NODES.len()).await;
         test.allow_slow_restarts().await;
         test.shoal_script("echo 'nobody:{SHA}x' | shoal secret create users -").await;
-        // The outsider takes 127.0.0.1 for an address of the manager, and accepts answers from there.
+        // The outsider takes 127.0.0.1 for an address of the manager, and accepts answers from
+        // there.
         let manager = wire(test, NODES[0]).v4;
         let script = format!(
             "ip addr flush dev lo; echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet
@@ -180,7 +181,8 @@ impl<'a> Planner<'a> {
                 vips.map(|(network, vip)| (Way::Virtual(network), SocketAddr::new(*vip, port))),
             );
         }
-        // A task's way back to itself crosses no guard, and works only from the address that the port leads to.
+        // A task's way back to itself crosses no guard, and works only from the address that the
+        // port leads to.
         for node in self.nodes.iter().filter(|_| !is_itself) {
             let is_loopbacks =
                 home.unwrap_or(NODES[0]) == node.name && !matches!(client, Client::Task(..));
@@ -205,8 +207,8 @@ struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// A forbidden probe fails the test when it arrives. An allowed one is repeated until it does. The forbidden ones
-    /// are repeated with it, because a path that was not up yet proves nothing.
+    /// A forbidden probe fails the test when it arrives. An allowed one is repeated until it does.
+    /// The forbidden ones are repeated with it, because a path that was not up yet proves nothing.
     async fn check(&mut self, space: &Space, probes: &[Probe]) {
         let forbidden = probes.iter().filter(|probe| !probe.is_allowed);
         self.forbidden.extend(forbidden.map(|probe| (probe.id, probe.description.clone())));

@@ -84,7 +84,8 @@ fn source(probe: &Probe) -> SocketAddr {
     SocketAddr::new(probe.from.unwrap_or(any), 0)
 }
 
-/// Makes a socket that belongs to the probe's user. The kernel takes that from the calling thread's user for files.
+/// Makes a socket that belongs to the probe's user. The kernel takes that from the calling thread's
+/// user for files.
 fn as_user<T>(probe: &Probe, make: impl FnOnce() -> T) -> T {
     const NOBODY: u32 = 65_534;
     let own = setfsuid(Uid::from_raw(if probe.is_of_proxy { NOBODY } else { 0 }));

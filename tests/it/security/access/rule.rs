@@ -67,7 +67,8 @@ pub(super) enum Way<'a> {
     Virtual(&'a Network),
     /// To one of its published ports, at an address of a node.
     Published(&'a Published, &'a Node, IpAddr),
-    /// To one of its addresses and a port, through the tunnel that carries the clients of published ports.
+    /// To one of its addresses and a port, through the tunnel that carries the clients of published
+    /// ports.
     Tunnel(IpAddr, u16),
 }
 
@@ -76,7 +77,8 @@ pub(super) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Whether a client may open a connection to a task.
 pub(super) fn may_reach(client: Client<'_>, task: &Task, way: Way<'_>, protocol: Protocol) -> bool {
     match (client, way) {
-        // The members of a network reach each other at all ports. The ingress network makes nobody a member.
+        // The members of a network reach each other at all ports. The ingress network makes nobody
+        // a member.
         (Client::Task(_, own, _), Way::Direct(network, ..) | Way::Virtual(network)) => {
             own == network && *network != Network::Ingress
         }
@@ -108,7 +110,8 @@ pub(super) fn may_reach(client: Client<'_>, task: &Task, way: Way<'_>, protocol:
     }
 }
 
-/// The address with which a client arrives at `address` of a node, on its way into `network`. `None`: it can't get there.
+/// The address with which a client arrives at `address` of a node, on its way into `network`.
+/// `None`: it can't get there.
 fn seen_as(client: Client<'_>, node: &Node, address: IpAddr, network: &Network) -> Option<IpAddr> {
     let family = usize::from(address.is_ipv6());
     match client {
@@ -127,7 +130,8 @@ fn seen_as(client: Client<'_>, node: &Node, address: IpAddr, network: &Network) 
 }
 
 impl Task {
-    /// Where published ports lead in the family of `like`: to the first network, or else to the ingress network.
+    /// Where published ports lead in the family of `like`: to the first network, or else to the
+    /// ingress network.
     fn entrance(&self, like: IpAddr) -> Option<&(Network, IpAddr)> {
         let first = &self.addresses[0].0;
         self.addresses.iter().find(|(network, address)| {

@@ -77,7 +77,8 @@ mod ci {
     #[test]
     fn root_sysctls_of_the_host_are_refused() {
         with_host(async |test| {
-            // Harmless if they get through: the network is the test's own, and the others are read-only.
+            // Harmless if they get through: the network is the test's own, and the others are
+            // read-only.
             for flags in [
                 "--network host --sysctl net.ipv4.ip_default_ttl=64",
                 "--sysctl kernel.ostype=x",

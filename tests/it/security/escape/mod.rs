@@ -1,7 +1,8 @@
-//! Attacks on the boundary between a container and its host; docs/explanations/security.md lists them.
+//! Attacks on the boundary between a container and its host; docs/explanations/security.md lists
+//! them.
 //!
-//! An attack that succeeds must not harm this machine: global settings are opened but never written, and modes are
-//! changed only to what they already are.
+//! An attack that succeeds must not harm this machine: global settings are opened but never
+//! written, and modes are changed only to what they already are.
 
 mod host_files;
 mod kernel;
@@ -84,7 +85,8 @@ async fn import(test: &TestCluster, name: &str, entries: &[Entry<'_>]) {
     test.cluster().host(HOST).unwrap().shoal(args).await.unwrap();
 }
 
-/// Runs the client with the words of `line`, then `rest`. Returns its output and errors, whether or not it succeeds.
+/// Runs the client with the words of `line`, then `rest`. Returns its output and errors, whether or
+/// not it succeeds.
 async fn attempt(test: &TestCluster, line: &str, rest: &[&str]) -> String {
     let words = line.split_whitespace().chain(rest.iter().copied());
     let mut client = test.cluster().host(HOST).unwrap().client(words);

@@ -107,7 +107,8 @@ mod ci {
             let table = sh(test, "exec victim", "cat /proc/net/arp").await;
             assert!(!table.contains(&Ipv4Addr::from(server.address).to_string()), "{table}");
             assert_eq!(&first, b"o", "only the honest datagram arrives");
-            // Administrators save their firewall this way, and one bad rule would keep all of it from loading.
+            // Administrators save their firewall this way, and one bad rule would keep all of it
+            // from loading.
             let restore = "nft list ruleset bridge | unshare -n nft -f -";
             test.cluster().host(HOST).unwrap().run(["sh", "-c", restore]).await.unwrap();
         });
@@ -141,7 +142,8 @@ mod ci {
         });
     }
 
-    /// With another start time in the shim's record, the first process looks like a stranger that was given the same id.
+    /// With another start time in the shim's record, the first process looks like a stranger that
+    /// was given the same id.
     #[test]
     fn root_namespaces_of_a_process_with_a_reused_id_are_not_joined() {
         crate::harness::host_script::play(script!("neighbours.sh", "reused_process_id"));

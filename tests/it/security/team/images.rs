@@ -4,7 +4,8 @@ use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};
 use crate::harness::story::tell;
 use crate::harness::with_hosts;
 
-/// The script makes the registry answer here too. The address is one for documentation, and so not a private one.
+/// The script makes the registry answer here too. The address is one for documentation, and so not
+/// a private one.
 const PUBLIC_REGISTRY: &str = "203.0.113.7:5000";
 
 mod ci {

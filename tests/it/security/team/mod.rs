@@ -1,4 +1,5 @@
-//! A team: people and jobs with less than root, the port through which they come, and the record of what they do.
+//! A team: people and jobs with less than root, the port through which they come, and the record of
+//! what they do.
 
 mod audit;
 mod identities;

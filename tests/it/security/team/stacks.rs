@@ -1,4 +1,5 @@
-//! What the leader lets a deployer do with the data of its stacks, and with the objects beside them.
+//! What the leader lets a deployer do with the data of its stacks, and with the objects beside
+//! them.
 
 use super::story::story;
 

@@ -1,5 +1,5 @@
-//! A client of one manager's socket, which records what it does. It never repeats a request, so that one entry of the
-//! history is one request.
+//! A client of one manager's socket, which records what it does. It never repeats a request, so
+//! that one entry of the history is one request.
 
 use super::record::{Entry, Event, History, Outcome, Register};
 use serde_json::Value;
@@ -12,7 +12,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-/// Longer than a manager waits for a leader, so that the answers after an election are recorded too.
+/// Longer than a manager waits for a leader, so that the answers after an election are recorded
+/// too.
 const ANSWER_MAX: Duration = Duration::from_secs(8);
 
 /// Registers begin with 0.
@@ -103,7 +104,8 @@ impl Client {
         Some(watch)
     }
 
-    /// Records one stream of a watch until it ends, and keeps `position` as the reference tells clients to.
+    /// Records one stream of a watch until it ends, and keeps `position` as the reference tells
+    /// clients to.
     pub(super) async fn follow(&self, position: &mut Option<u64>) {
         let Some(mut watch) = self.watch(*position).await else { return };
         self.record(self.history.now(), Event::Connected);

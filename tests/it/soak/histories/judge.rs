@@ -12,7 +12,8 @@ pub(super) enum HistoryVerdict {
     Wrong(String),
 }
 
-/// Leaves `NAME.jsonl` in `dir`, and Porcupine's picture `NAME.html` if the history is not linearizable.
+/// Leaves `NAME.jsonl` in `dir`, and Porcupine's picture `NAME.html` if the history is not
+/// linearizable.
 pub(super) fn judge(history: &History, dir: &Path, name: &str) -> HistoryVerdict {
     let program = std::env::var_os("SHOAL_PORCUPINE");
     let program = program.expect("`SHOAL_PORCUPINE` is not set: use `cargo xtask long histories`");

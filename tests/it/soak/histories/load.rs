@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 /// The names of the registers. They are few, so that writers often meet.
 pub(super) const KEYS: [&str; 3] = ["a", "b", "c"];
 
-/// A reader gives up early. It therefore keeps asking a leader that was cut off, after the others have elected a new one.
+/// A reader gives up early. It therefore keeps asking a leader that was cut off, after the others
+/// have elected a new one.
 const READER_PATIENCE: Duration = Duration::from_millis(700);
 
 /// Clients that run until they are stopped.

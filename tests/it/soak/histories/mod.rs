@@ -1,7 +1,8 @@
-//! Clients read, write and watch through all managers during faults, and Porcupine judges what they saw.
+//! Clients read, write and watch through all managers during faults, and Porcupine judges what they
+//! saw.
 //!
-//! The promises are those of docs/explanations/raft-and-store.md. The hosts have disks of their own, so a power cut
-//! drops what was not synced.
+//! The promises are those of docs/explanations/raft-and-store.md. The hosts have disks of their
+//! own, so a power cut drops what was not synced.
 
 mod client;
 mod judge;
@@ -67,7 +68,8 @@ async fn record_under_faults(
     watches.finish().await;
 }
 
-/// Reads each register through each manager, so that the loss of a last write shows too. Returns the highest version.
+/// Reads each register through each manager, so that the loss of a last write shows too. Returns
+/// the highest version.
 async fn read_everything(hosts: &[Host], history: &Arc<History>) -> u64 {
     let mut newest = 0;
     for host in hosts {

@@ -1,4 +1,5 @@
-//! Shows that the judge can fail. Clients that cheat add one wrong answer to the history of a real cluster.
+//! Shows that the judge can fail. Clients that cheat add one wrong answer to the history of a real
+//! cluster.
 
 use super::client::Client;
 use super::judge::{HistoryVerdict, judge};
@@ -50,7 +51,8 @@ mod long {
             let read =
                 async || eventually("a read", async || or_retry(connected.read(KEY).await)).await;
 
-            // The follower has the first value when its cable is pulled, and never hears of the second.
+            // The follower has the first value when its cable is pulled, and never hears of the
+            // second.
             eventually("the follower has the service", async || or_retry(peek(&cut_off).await))
                 .await;
             test.cluster().switch.set_cable(&follower, false).await.unwrap();
@@ -72,7 +74,8 @@ mod long {
             assert!(test.dir().join("stale-read.html").exists());
             history.entries.lock().pop();
 
-            // This one passes the same answer on as the next line of a stream that was already further.
+            // This one passes the same answer on as the next line of a stream that was already
+            // further.
             let further = peek(&connected).await.unwrap();
             for event in [Event::Connected, Event::Shown(further), Event::Shown(stale)] {
                 cut_off.record(history.now(), event);
@@ -80,7 +83,8 @@ mod long {
             expect_wrong(&history, test.dir(), "watch", "goes back");
             history.entries.lock().pop();
 
-            // A write through the manager that is cut off goes nowhere. That is correct, until its client calls it a success.
+            // A write through the manager that is cut off goes nowhere. That is correct, until its
+            // client calls it a success.
             assert_eq!(cut_off.write(&newest).await, Some(Outcome::Unknown));
             read().await;
             let verdict = judge(&history, test.dir(), "unknown-write");

@@ -27,7 +27,8 @@ pub(super) enum Outcome {
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(super) enum Event {
     Read(Register),
-    /// A compare-and-swap, sent with the version at which the client read `expected`. No two writes have the same value.
+    /// A compare-and-swap, sent with the version at which the client read `expected`. No two writes
+    /// have the same value.
     Write {
         key: String,
         expected: u64,

@@ -1,6 +1,8 @@
-//! A web server with kept-alive connections. It dies at once on SIGTERM, so any request that is still in it fails.
+//! A web server with kept-alive connections. It dies at once on SIGTERM, so any request that is
+//! still in it fails.
 //!
-//! It answers with its host name and its client's address. `/slow` takes a while, and `/deny` has status 403.
+//! It answers with its host name and its client's address. `/slow` takes a while, and `/deny` has
+//! status 403.
 
 use anyhow::{Context as _, Result};
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -15,7 +17,8 @@ extern "C" fn on_stop(_signal: libc::c_int) {
 }
 
 pub(crate) fn run(port: u16) -> Result<()> {
-    // SAFETY: the handler only exits. The first process of a container ignores a signal that has none.
+    // SAFETY: the handler only exits. The first process of a container ignores a signal that has
+    // none.
     unsafe { libc::signal(libc::SIGTERM, on_stop as extern "C" fn(_) as libc::sighandler_t) };
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).context("failed to listen")?;
     for stream in listener.incoming().flatten() {

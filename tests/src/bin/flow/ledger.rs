@@ -1,5 +1,5 @@
-//! A minimal database. It drops root as the official images do, appends the lines it receives to a file, and records
-//! any second writer of that file.
+//! A minimal database. It drops root as the official images do, appends the lines it receives to a
+//! file, and records any second writer of that file.
 
 use anyhow::{Result, bail, ensure};
 use std::fs::{File, TryLockError};

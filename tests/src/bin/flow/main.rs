@@ -1,5 +1,5 @@
-//! Traffic that counts itself: the servers and clients of tests about networks, in one static program that runs in any
-//! container and in any network namespace.
+//! Traffic that counts itself: the servers and clients of tests about networks, in one static
+//! program that runs in any container and in any network namespace.
 //!
 //! ```text
 //! flow serve PORT                          echo and identity by TCP and UDP, until SIGTERM and the last flow's end
@@ -10,7 +10,8 @@
 //! flow syscall NUMBER [ARG…]               one raw system call; prints its result, or the negative errno
 //! flow ledger PORT DIR                     a database that appends lines to a file in DIR
 //! ```
-//! Clients end when their standard input does, and then say on standard output in JSON what they saw.
+//! Clients end when their standard input does, and then say on standard output in JSON what they
+//! saw.
 
 mod connect;
 mod http;

@@ -1,7 +1,8 @@
 //! The server.
 //!
-//! After SIGTERM it keeps accepting connections, but reports that it is stopping, so that a client sees that it was
-//! sent to a server that is going away; it ends with the last connection that echoes.
+//! After SIGTERM it keeps accepting connections, but reports that it is stopping, so that a client
+//! sees that it was sent to a server that is going away; it ends with the last connection that
+//! echoes.
 
 use crate::{ECHO, WHO};
 use anyhow::{Context as _, Result};
@@ -17,7 +18,8 @@ static FLOWS: AtomicUsize = AtomicUsize::new(0);
 
 /// How often it is looked whether the server may end.
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
-/// A stopping server stays at least this long, so that a connection that is sent to it late is seen.
+/// A stopping server stays at least this long, so that a connection that is sent to it late is
+/// seen.
 const STAY_MIN: Duration = Duration::from_millis(300);
 
 extern "C" fn on_stop(_signal: libc::c_int) {

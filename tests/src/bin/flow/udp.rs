@@ -44,7 +44,8 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
         while !ended.load(Ordering::Relaxed) {
             let mut datagram = [0; BYTES];
             datagram[..8].copy_from_slice(&sent.to_le_bytes());
-            // An ICMP error for an earlier one is reported by the next call, which did not send then.
+            // An ICMP error for an earlier one is reported by the next call, which did not send
+            // then.
             match socket.send(&datagram) {
                 Ok(_) => sent += 1,
                 Err(_) => refused += 1,

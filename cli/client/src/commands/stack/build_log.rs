@@ -17,7 +17,8 @@ pub(super) struct BuildLog {
 }
 
 impl BuildLog {
-    /// A log that hides these secrets. Of one that is a whole file, it also hides each line and each value.
+    /// A log that hides these secrets. Of one that is a whole file, it also hides each line and
+    /// each value.
     pub(super) fn new<'a>(secrets: impl Iterator<Item = &'a [u8]>) -> Self {
         let mut hidden = Vec::new();
         for secret in secrets.map(String::from_utf8_lossy) {

@@ -1,4 +1,5 @@
-//! Builds the images of a stack, equal ones once. A build that succeeds takes two lines, and one that fails shows its log.
+//! Builds the images of a stack, equal ones once. A build that succeeds takes two lines, and one
+//! that fails shows its log.
 
 use super::board::Board;
 use super::build_log::BuildLog;
@@ -134,7 +135,8 @@ pub(super) fn platforms(due: &[DueBuild]) -> BTreeMap<String, Vec<Platform>> {
     all
 }
 
-/// Those of the images that are built only if they are missing, and are not. All are asked for at once.
+/// Those of the images that are built only if they are missing, and are not. All are asked for at
+/// once.
 async fn existing<'a>(
     client: &Client,
     args: &DeployArgs,
@@ -175,7 +177,8 @@ pub(super) fn plan(due: &[DueBuild]) -> String {
     due.iter().map(line).collect()
 }
 
-/// Warns of each build for a stack that would not get its images. An admin's build may take any image.
+/// Warns of each build for a stack that would not get its images. An admin's build may take any
+/// image.
 pub(super) async fn warn_of_missing_images(client: &Client, due: &[DueBuild]) {
     let checks = due.iter().map(|build| async move {
         let mut args = arguments(&build.build);
@@ -248,8 +251,8 @@ pub(super) async fn run(
     Ok(logs)
 }
 
-/// The running image whose steps the build may take over. Another node than this manager may lack it, and would look
-/// for it in a registry.
+/// The running image whose steps the build may take over. Another node than this manager may lack
+/// it, and would look for it in a registry.
 async fn earlier_result(
     client: &Client,
     due: &DueBuild,

@@ -1,4 +1,5 @@
-//! `deploy` and `stack deploy`: builds the images, and hands the whole stack to the leader in one request.
+//! `deploy` and `stack deploy`: builds the images, and hands the whole stack to the leader in one
+//! request.
 
 use super::builds::DueBuild;
 use super::files::{self, Loaded};
@@ -49,8 +50,8 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     }
 }
 
-/// The daemon's refusal, if the user is no deployer of the stack. The questions about images name no stack, so their
-/// refusals can't say which grant is missing.
+/// The daemon's refusal, if the user is no deployer of the stack. The questions about images name
+/// no stack, so their refusals can't say which grant is missing.
 async fn missing_role(client: &Client, stack: &str) -> Option<CliError> {
     let answer = client.v1(&CONTENT, &[stack]).query(&ContentQuery { version: 1 }).send().await;
     answer.err().filter(|error| error.code() == Some(ErrorCode::PermissionDenied))
@@ -64,7 +65,8 @@ async fn carry_out(
 ) -> Result<()> {
     let name = loaded.stack.name.clone();
     image_names::adapt(client, &mut loaded.stack, args.no_build).await?;
-    // The version is read before the builds, so that a deployment that overtakes this one meanwhile is not overwritten.
+    // The version is read before the builds, so that a deployment that overtakes this one meanwhile
+    // is not overwritten.
     let (before, present, due) = tokio::try_join!(
         newest_version(client, &name),
         client.get(&["services"]).json::<Vec<docker::Service>>(),
@@ -90,13 +92,14 @@ struct Draft<'a> {
     options: DeployOptions,
     /// The cluster's services.
     present: Vec<docker::Service>,
-    /// The stack's newest deployment when the command began. The leader takes only one successor of it, so sending the
-    /// version again never commits it twice.
+    /// The stack's newest deployment when the command began. The leader takes only one successor of
+    /// it, so sending the version again never commits it twice.
     follows: String,
 }
 
 impl Draft<'_> {
-    /// Builds and commits through one manager, because that one has the images. If it is lost, the next one builds.
+    /// Builds and commits through one manager, because that one has the images. If it is lost, the
+    /// next one builds.
     async fn hand_over(&self, client: &Client, mut due: Vec<DueBuild>) -> Result<Deployed> {
         let stack = &self.loaded.stack;
         loop {
@@ -172,7 +175,8 @@ async fn newest_version(client: &Client, stack: &str) -> Result<Option<StackVers
     }
 }
 
-/// A manager of 0.1.0 refuses the fields that it does not know, so it gets a version without a name.
+/// A manager of 0.1.0 refuses the fields that it does not know, so it gets a version without a
+/// name.
 async fn send(client: &Client, name: &str, mut request: DeployRequest) -> Result<Deployed> {
     let answer = client.v1(&DEPLOY, &[name]).body(&request).send().await;
     let is_refused =

@@ -1,4 +1,5 @@
-//! Deploys a text that was edited in the dashboard. The page gets no use of this machine's files, variables or logins.
+//! Deploys a text that was edited in the dashboard. The page gets no use of this machine's files,
+//! variables or logins.
 
 use super::{deploy, images, objects, versions, watch};
 use crate::args::stack::Resolve;
@@ -52,7 +53,8 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     Ok(deployed)
 }
 
-/// Nothing is built, so the code is still that of the commit that runs, while the file now differs from that commit.
+/// Nothing is built, so the code is still that of the commit that runs, while the file now differs
+/// from that commit.
 fn release_after(earlier: &[StackVersion]) -> Release {
     let running = earlier.iter().rfind(|version| version.state == DeploymentState::Completed);
     let release = running.map(|version| version.release.clone()).unwrap_or_default();
@@ -60,7 +62,8 @@ fn release_after(earlier: &[StackVersion]) -> Release {
     Release { dirty: !release.commit.is_empty(), message, ..release }
 }
 
-/// The warnings that the stack's stored file gets too, such as about each `build`. They are no news to whoever edits it.
+/// The warnings that the stack's stored file gets too, such as about each `build`. They are no news
+/// to whoever edits it.
 async fn stored_warnings(
     client: &Client,
     name: &str,
@@ -76,7 +79,8 @@ fn without_place(warning: &str) -> &str {
     warning.split_once(": ").map_or(warning, |(_place, text)| text)
 }
 
-/// `stack deploy` leaves out a secret that no service uses and whose file is missing, so the cluster has no data to keep.
+/// `stack deploy` leaves out a secret that no service uses and whose file is missing, so the
+/// cluster has no data to keep.
 async fn leave_out_unwritten(client: &Client, stack: &mut Stack) -> Result<()> {
     let mut wanted = BTreeSet::new();
     for kind in ["secrets", "configs"] {

@@ -1,4 +1,5 @@
-//! Finds the secrets and env files that a build could copy into its image, and so onto the disks of the nodes.
+//! Finds the secrets and env files that a build could copy into its image, and so onto the disks of
+//! the nodes.
 
 use crate::repository;
 use shoal_compose::Build;
@@ -7,7 +8,8 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// A warning for each of the `private` files that is in the context of one of the builds, and is not excluded there.
+/// A warning for each of the `private` files that is in the context of one of the builds, and is
+/// not excluded there.
 pub(super) fn warnings<'a>(
     builds: impl Iterator<Item = &'a Build>,
     private: &BTreeSet<PathBuf>,

@@ -79,12 +79,14 @@ fn choose_files(input: &mut Input<'_>) -> Result<Vec<PathBuf>> {
     if !input.files.is_empty() {
         return Ok(input.files.to_vec());
     }
-    // The `.env` of the working directory may name files in another folder, and its variables are meant for those.
+    // The `.env` of the working directory may name files in another folder, and its variables are
+    // meant for those.
     input.variables = compose::variables(input)?;
     discovery::files(&input.dir, &input.variables)
 }
 
-/// The project and its name. The files may use that name as a variable, so they are loaded again once it is known.
+/// The project and its name. The files may use that name as a variable, so they are loaded again
+/// once it is known.
 fn load_named<'a>(input: &mut Input<'a>, name: Option<String>) -> Result<(Project<'a>, String)> {
     let name = match name {
         Some(name) => {

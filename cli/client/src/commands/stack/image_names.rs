@@ -1,6 +1,7 @@
 //! Gives the images that a stack builds names of that stack, unless an admin deploys it.
 //!
-//! The daemon lets others build under no other name. So a file works unchanged for everybody, and under any stack's name.
+//! The daemon lets others build under no other name. So a file works unchanged for everybody, and
+//! under any stack's name.
 
 use super::images::exists;
 use crate::client::Client;
@@ -15,7 +16,8 @@ use std::collections::BTreeMap;
 /// The new names of images, by those in the files.
 type Names = BTreeMap<Reference, String>;
 
-/// Renames the images if the user needs that. With `no_build`, only those that were built for the stack before.
+/// Renames the images if the user needs that. With `no_build`, only those that were built for the
+/// stack before.
 pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) -> Result<()> {
     let builds = stack.services.iter().any(|service| service.build.is_some());
     if !builds || client.is_admin().await? {

@@ -32,9 +32,10 @@ pub(super) async fn exists(client: &Client, image: &str) -> bool {
     matches!(found, Ok(()) | Err(CliError::Daemon { code: ErrorCode::OutOfDate, .. }))
 }
 
-/// The id of the image that a service runs under this name, if the daemon has it. Its steps outlive the cache of the
-/// machine that has built it, so that the same sources keep giving the same image. `None` also if the daemon has since
-/// given the name to another image, such as one that was built without the cache.
+/// The id of the image that a service runs under this name, if the daemon has it. Its steps outlive
+/// the cache of the machine that has built it, so that the same sources keep giving the same image.
+/// `None` also if the daemon has since given the name to another image, such as one that was built
+/// without the cache.
 pub(super) async fn in_use(
     client: &Client,
     name: &str,
@@ -93,7 +94,8 @@ pub(super) struct Built {
     pub(super) images: BTreeSet<String>,
     /// The platforms of those that are built for others than only the manager's.
     pub(super) platforms: BTreeMap<String, Vec<Platform>>,
-    /// They are not built yet. Each gets a digest that no task has, so that the plan shows what a new image would do.
+    /// They are not built yet. Each gets a digest that no task has, so that the plan shows what a
+    /// new image would do.
     pub(super) is_planned: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The last lines about a deployment that has failed or waits at a canary: what runs now, and the next command.
+//! The last lines about a deployment that has failed or waits at a canary: what runs now, and the
+//! next command.
 
 use super::release;
 use crate::commands::explain::harmless;
@@ -9,7 +10,8 @@ use shoal_wire::v1::stack::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The errors of a deployment that has failed, followed by the [`summary`]. `None` if nothing has failed.
+/// The errors of a deployment that has failed, followed by the [`summary`]. `None` if nothing has
+/// failed.
 pub(super) fn of_failure(stack: &str, status: &StackStatus) -> Option<String> {
     let is_rolled_back = is_rolled_back(status);
     // A service that has only followed the others has no error of its own.
@@ -31,7 +33,8 @@ pub(super) fn of_failure(stack: &str, status: &StackStatus) -> Option<String> {
     Some(lines.join("\n"))
 }
 
-/// How the deployment has ended, what runs now, and the next command. Empty if the leader does not say what runs.
+/// How the deployment has ended, what runs now, and the next command. Empty if the leader does not
+/// say what runs.
 pub(super) fn summary(stack: &str, status: &StackStatus) -> String {
     let rows = rows(status);
     let Some(current) = status.versions.last().filter(|_| !rows.is_empty()) else {
@@ -48,7 +51,8 @@ pub(super) fn summary(stack: &str, status: &StackStatus) -> String {
     format!("{releases}Version {number} of stack {stack} {how}. What runs now:\n{rows}{next}")
 }
 
-/// One line for the release of this version, and one for that of the last version which has completed, if they have names.
+/// One line for the release of this version, and one for that of the last version which has
+/// completed, if they have names.
 fn releases(status: &StackStatus, current: &StackVersion) -> String {
     let mut earlier = status.versions.iter().rev().skip(1);
     let good = earlier.find(|version| version.state == DeploymentState::Completed);

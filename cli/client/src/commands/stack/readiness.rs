@@ -1,4 +1,5 @@
-//! Finds the services that others wait for with `service_healthy`, although nothing tells when they are ready.
+//! Finds the services that others wait for with `service_healthy`, although nothing tells when they
+//! are ready.
 
 use super::images::Built;
 use crate::client::Client;
@@ -37,8 +38,8 @@ fn awaits_health(waiting: &Service, awaited: &Service) -> bool {
     dependencies.any(|on| on.service == awaited.name && on.condition == Condition::Healthy)
 }
 
-/// A job is waited for until it completes, and a service with a route until its port is open. A `healthcheck` without a
-/// test counts, since it can only be meant for the image's.
+/// A job is waited for until it completes, and a service with a route until its port is open. A
+/// `healthcheck` without a test counts, since it can only be meant for the image's.
 fn declares_readiness(service: &Service) -> bool {
     let spec = &service.spec;
     spec.task_template.container_spec.healthcheck.is_some()

@@ -1,4 +1,5 @@
-//! Finds out what a release is called. Only the client runs `git`: the daemon never sees the repository.
+//! Finds out what a release is called. Only the client runs `git`: the daemon never sees the
+//! repository.
 
 use crate::connection::config::variable;
 use shoal_model::release::Release;
@@ -6,7 +7,8 @@ use shoal_wire::v1::stack as wire;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Where CI services name the commit and its branch. They check a commit out without a branch, and some jobs have no `git`.
+/// Where CI services name the commit and its branch. They check a commit out without a branch, and
+/// some jobs have no `git`.
 const COMMIT_VARIABLES: [&str; 6] = [
     "GITHUB_SHA",
     "CI_COMMIT_SHA",
@@ -27,7 +29,8 @@ const BRANCH_VARIABLES: [&str; 9] = [
     "GIT_BRANCH",
 ];
 
-/// The release of what is in `folder` now. What can't be found out stays empty, and never stops a deployment.
+/// The release of what is in `folder` now. What can't be found out stays empty, and never stops a
+/// deployment.
 pub(super) fn of_folder(folder: &Path, message: Option<&str>) -> wire::Release {
     let status = git(folder, &["status", "--porcelain=v2", "--branch", "--untracked-files=normal"]);
     let mut release = status.as_deref().map(from_status).unwrap_or_default();

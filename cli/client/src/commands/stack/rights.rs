@@ -1,6 +1,8 @@
-//! The part of a plan that shows what a stack's files ask for beyond a plain container, and of the user's own machine.
+//! The part of a plan that shows what a stack's files ask for beyond a plain container, and of the
+//! user's own machine.
 //!
-//! A plan lists only changes, but these lines cover the whole stack, and also the builds that are not due now.
+//! A plan lists only changes, but these lines cover the whole stack, and also the builds that are
+//! not due now.
 
 use super::files::Loaded;
 use super::images;
@@ -104,8 +106,8 @@ fn of_build(args: &BuildArgs, folder: &Path) -> Vec<String> {
     rights
 }
 
-/// The place that a path leads to, since a link in a repository can make any directory look like its own. The last
-/// parts of the path need not exist yet.
+/// The place that a path leads to, since a link in a repository can make any directory look like
+/// its own. The last parts of the path need not exist yet.
 fn resolved(text: &str) -> String {
     let path = Path::new(text);
     let real = path.ancestors().find_map(|start| {

@@ -1,4 +1,5 @@
-//! The last lines of a deployment that has completed: which version runs now, and at which addresses.
+//! The last lines of a deployment that has completed: which version runs now, and at which
+//! addresses.
 
 use super::{objects, previews, release, watch};
 use crate::args::stack::WaitFlags;
@@ -36,7 +37,8 @@ impl Outcome {
     }
 }
 
-/// Prints the lines, if the deployment has completed. It has succeeded by then, so a question that fails only shortens them.
+/// Prints the lines, if the deployment has completed. It has succeeded by then, so a question that
+/// fails only shortens them.
 pub(super) async fn show(
     client: &Client,
     stack: &str,
@@ -100,7 +102,8 @@ fn heading(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option<Strin
     })
 }
 
-/// Such a service has converged, but serves nobody. A file that gives no number of replicas leaves it so.
+/// Such a service has converged, but serves nobody. A file that gives no number of replicas leaves
+/// it so.
 fn is_scaled_to_zero(service: &Service) -> bool {
     service.spec.mode.replicated.as_ref().is_some_and(|mode| mode.replicas == Some(0))
 }

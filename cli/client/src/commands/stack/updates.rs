@@ -1,4 +1,5 @@
-//! The news about a deployment. The daemon sends them in one stream, so that waiting costs no round trips.
+//! The news about a deployment. The daemon sends them in one stream, so that waiting costs no round
+//! trips.
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -9,7 +10,8 @@ use shoal_wire::v1::stack::{STATUS, StackUpdate, WATCH_STACK};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The daemon sends a line each second. After this long without one, the stream is opened anew, which tells why.
+/// The daemon sends a line each second. After this long without one, the stream is opened anew,
+/// which tells why.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How often a daemon of 0.1.0, which has no such stream, is asked for the status.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
@@ -29,9 +31,11 @@ impl<'a> Updates<'a> {
         Self { client, stack, lines: None, is_polling: false }
     }
 
-    /// Waits for an update, and returns the newest that has arrived. Those of a daemon of 0.1.0 have no notes.
+    /// Waits for an update, and returns the newest that has arrived. Those of a daemon of 0.1.0
+    /// have no notes.
     ///
-    /// A stream that breaks is opened again. The error is that of a request which [`retry`] has given up on.
+    /// A stream that breaks is opened again. The error is that of a request which [`retry`] has
+    /// given up on.
     pub(super) async fn next(&mut self) -> Result<StackUpdate> {
         if let Some(update) = self.read().await {
             return Ok(update);

@@ -131,7 +131,8 @@ pub(super) async fn text(client: &Client, stack: &str, version: u64) -> Result<S
     Ok(as_text(content(client, stack, version).await?))
 }
 
-/// The resolved file, and below it as comments what the file does not say: the digests, and the versions of data.
+/// The resolved file, and below it as comments what the file does not say: the digests, and the
+/// versions of data.
 fn as_text(StackContent { file, images, secrets, configs }: StackContent) -> String {
     let images = images.iter().map(|(name, image)| format!("# image of {name}: {image}"));
     let files = [("secret", secrets), ("config", configs)].into_iter().flat_map(|(kind, all)| {
@@ -203,7 +204,8 @@ pub(super) async fn roll_back(
 pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()> {
     let status = retry(client, || watch::status(client, stack)).await?;
     let deployment_id = status.versions.last().cloned().unwrap_or_default().deployment_id;
-    // What was done before this command began is no news, and must not read as if it happened again.
+    // What was done before this command began is no news, and must not read as if it happened
+    // again.
     let settled = status.services.into_iter().filter(|service| service.stage != Stage::Waiting);
     let unchanged = settled.map(|service| service.name).collect();
     let deployed = Deployed { deployment_id, unchanged, ..Deployed::default() };

@@ -40,7 +40,8 @@ pub(super) async fn status(client: &Client, stack: &str) -> Result<StackStatus> 
     client.v1(&STATUS, &[stack]).send().await
 }
 
-/// Prints the leader's answer to a deployment or a rollback, and then watches it unless it was only planned.
+/// Prints the leader's answer to a deployment or a rollback, and then watches it unless it was only
+/// planned.
 pub(super) async fn report(
     client: &Client,
     stack: &str,
@@ -73,7 +74,8 @@ fn describe(change: &ObjectChange, is_plan: bool) -> String {
     format!("{kind} {name}: {what}\n")
 }
 
-/// Waits until the deployment has ended. With `detach`, only until the leader has done all that needs no waiting.
+/// Waits until the deployment has ended. With `detach`, only until the leader has done all that
+/// needs no waiting.
 pub(super) async fn follow(
     client: &Client,
     stack: &str,
@@ -92,8 +94,8 @@ pub(super) async fn follow(
 struct Watcher<'a> {
     client: &'a Client,
     stack: &'a str,
-    /// The services that the deployment leaves as they are, or had released before the watching began. They are mentioned
-    /// only if they are in trouble.
+    /// The services that the deployment leaves as they are, or had released before the watching
+    /// began. They are mentioned only if they are in trouble.
     unchanged: &'a [String],
     detach: bool,
     quiet: bool,

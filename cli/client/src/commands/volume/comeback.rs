@@ -1,6 +1,8 @@
-//! After a volume has got other data or another node: waits until the services that use it serve again.
+//! After a volume has got other data or another node: waits until the services that use it serve
+//! again.
 //!
-//! Only the tasks on the volume's node count, because a service's other replicas may have troubles of their own.
+//! Only the tasks on the volume's node count, because a service's other replicas may have troubles
+//! of their own.
 
 use super::follow::{find, interruptible};
 use crate::client::Client;
@@ -13,7 +15,8 @@ use shoal_wire::v1::progress::{PROGRESS, Phase, Progress};
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-/// A task that has no node after this time is held back by something else, such as a paused node or another volume.
+/// A task that has no node after this time is held back by something else, such as a paused node or
+/// another volume.
 const PLACEMENT_MAX: Duration = Duration::from_secs(5);
 /// A database that replays a long log can take minutes to start.
 const START_MAX: Duration = Duration::from_secs(600);
@@ -28,8 +31,9 @@ enum ServiceOnNode {
     Unplaced,
 }
 
-/// Waits for the services of the volumes with these ids, and fails if one of their tasks does. A task that can't be
-/// placed is only a warning, because a recovery restores the volumes first and lets tasks start afterwards.
+/// Waits for the services of the volumes with these ids, and fails if one of their tasks does. A
+/// task that can't be placed is only a warning, because a recovery restores the volumes first and
+/// lets tasks start afterwards.
 pub(super) async fn await_services(client: &Client, volume_ids: Vec<String>) -> Result<()> {
     let waiting = async {
         let mut users = BTreeSet::new();
@@ -107,7 +111,8 @@ async fn await_service(
     .await
 }
 
-/// The tasks are read first, so that the progress knows of each one that has just started, or has crashed since.
+/// The tasks are read first, so that the progress knows of each one that has just started, or has
+/// crashed since.
 async fn look(client: &Client, service: &str) -> Result<(Progress, Vec<Task>)> {
     let filters = HashMap::from([("service".to_owned(), vec![service.to_owned()])]);
     let tasks = tasks::fetch(client, &filters).await?;
@@ -118,7 +123,8 @@ const fn is_wanted(task: &Task) -> bool {
     matches!(task.desired_state, TaskState::Ready | TaskState::Running) && !tasks::has_ended(task)
 }
 
-/// `own` are the service's tasks on the volume's node. The API shows a task as running only while it is ready.
+/// `own` are the service's tasks on the volume's node. The API shows a task as running only while
+/// it is ready.
 fn standing(progress: &Progress, own: &[Task]) -> ServiceOnNode {
     let wanted = Vec::from_iter(own.iter().filter(|task| is_wanted(task)));
     let all_run = wanted.iter().all(|task| task.status.state == TaskState::Running);

@@ -57,7 +57,8 @@ fn needs_snapshots(policy: &VolumePolicy) -> bool {
     policy.copies.is_some() || policy.snapshots.as_ref().is_some_and(SnapshotPolicy::is_enabled)
 }
 
-/// Says what becomes of the snapshots of a volume whose settings were turned off. The leader may have kept them.
+/// Says what becomes of the snapshots of a volume whose settings were turned off. The leader may
+/// have kept them.
 fn tell_layout(volume: &Volume) -> Result<()> {
     let name = &volume.name;
     if needs_snapshots(&volume.policy) {

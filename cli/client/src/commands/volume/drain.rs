@@ -9,7 +9,8 @@ use shoal_wire::v1::volume::Volume;
 
 /// The tasks go on running while their data is copied. `node_id` must be that of an existing node.
 pub(crate) async fn move_away(client: &Client, node_id: &str) -> Result<()> {
-    // The list is read again after each move, because a new task may have got a volume there meanwhile.
+    // The list is read again after each move, because a new task may have got a volume there
+    // meanwhile.
     let mut volumes = held(client, node_id).await?;
     for Volume { name, used_by, node, .. } in &volumes {
         eprintln!("Moving the volume `{name}` of {} off {node}.", used_by.join(", "));

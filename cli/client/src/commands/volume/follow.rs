@@ -1,4 +1,5 @@
-//! Asks the leader for a change of a volume, and watches how it is carried out. Nothing depends on the watching.
+//! Asks the leader for a change of a volume, and watches how it is carried out. Nothing depends on
+//! the watching.
 
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
@@ -34,7 +35,8 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<Volume> {
     retry(client, || client.v1(&INSPECT, &[name]).send()).await
 }
 
-/// Ctrl-C only ends the waiting. It is a failure, so that a script does not go on as if the work were done.
+/// Ctrl-C only ends the waiting. It is a failure, so that a script does not go on as if the work
+/// were done.
 pub(super) async fn interruptible<T>(
     work: impl Future<Output = Result<T>>,
     hint: &str,

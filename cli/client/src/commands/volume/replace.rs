@@ -1,6 +1,7 @@
 //! `volume move`, `failover`, `reset`, `adopt`, `acknowledge` and `cancel`.
 //!
-//! A function that follows operations returns the ids of the volumes whose operations it has seen to their end.
+//! A function that follows operations returns the ids of the volumes whose operations it has seen
+//! to their end.
 
 use super::follow::{self, find, how_to_cancel, interruptible, new_id};
 use crate::args::volume::{AdoptArgs, PlaceFlags, ReplaceArgs, VolumeArg};
@@ -52,7 +53,8 @@ pub(super) async fn move_to(
     follow_all(client, (volume, &id), &before, detach).await
 }
 
-/// Follows an operation, and those that the leader has begun with it. `before` are all volumes before the request.
+/// Follows an operation, and those that the leader has begun with it. `before` are all volumes
+/// before the request.
 pub(super) async fn follow_all(
     client: &Client,
     (volume, id): (&Volume, &str),
@@ -92,7 +94,8 @@ pub(super) async fn fail_over(client: &Client, args: &ReplaceArgs) -> Result<Vec
     let is_wanted = |copy: &&StandbyCopy| {
         args.place.node.as_ref().is_none_or(|node| *node == copy.node || *node == copy.node_id)
     };
-    // This comes first, so that it is also read by somebody who has not confirmed yet that the node is off.
+    // This comes first, so that it is also read by somebody who has not confirmed yet that the node
+    // is off.
     for copy in volume.copies.iter().filter(is_wanted) {
         let (Some(as_of), Some(age_ms)) = (&copy.as_of, copy.age_ms) else { continue };
         eprintln!(

@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::error::Result;
 use shoal_wire::v1::replacement::{HeldVolume, Rescue};
 
-/// Waits for the operation that an earlier command or the leader has begun on the volume, if there is one. One that fails
-/// is only shown, because the volume is then as it was.
+/// Waits for the operation that an earlier command or the leader has begun on the volume, if there
+/// is one. One that fails is only shown, because the volume is then as it was.
 pub(crate) async fn await_operation(client: &Client, id: &str) -> Result<()> {
     let volume = follow::find(client, id).await?;
     if let Some(begun) = &volume.operation
@@ -20,7 +20,8 @@ pub(crate) async fn await_operation(client: &Client, id: &str) -> Result<()> {
     Ok(())
 }
 
-/// Moves, fails over or restores the volume, and waits for that. It never forces an operation, and resets nothing.
+/// Moves, fails over or restores the volume, and waits for that. It never forces an operation, and
+/// resets nothing.
 ///
 /// `target` gets a volume that is moved or restored. Without it, the leader chooses.
 pub(crate) async fn carry_out(

@@ -1,4 +1,5 @@
-//! `volume backups`, `volume restore` and `volume fetch`. The leader chooses the backup, and this asks the user if it can't.
+//! `volume backups`, `volume restore` and `volume fetch`. The leader chooses the backup, and this
+//! asks the user if it can't.
 
 use super::follow::{self, how_to_cancel, interruptible, new_id};
 use crate::archive;
@@ -114,7 +115,8 @@ pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<Vec<S
     interruptible(await_all(client, args, &before, restores), &hint).await
 }
 
-/// Sends the request, and shows what has begun. A doubt about one volume comes back as it does with `--all`.
+/// Sends the request, and shows what has begun. A doubt about one volume comes back as it does with
+/// `--all`.
 async fn begin(client: &Client, request: &NewRestore) -> Result<Restores> {
     let restores = match retry(client, || client.v1(&RESTORE, &[]).body(request).send()).await {
         Err(CliError::Daemon { code: code @ ErrorCode::ChoiceNeeded, message, .. }) => Restores {

@@ -14,7 +14,8 @@ use shoal_wire::v1::word;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-/// The attributes that are shown of the managers' events. Among the others is the message of a commit.
+/// The attributes that are shown of the managers' events. Among the others is the message of a
+/// commit.
 const CLUSTER_ATTRIBUTES: &[&str] = &[
     "name",
     "kind",
@@ -254,7 +255,8 @@ fn event(event: &Event) -> Line {
     let action = event.action.split([':', ' ']).next().unwrap_or_default();
     let line = Line::new(format!("{} {} {action}", event.time, event.kind));
     let line = line.with("tone", word(&event.tone)).with_all("node", &event.node);
-    // In a node's own event, any attribute that the engine has not set for this action may be a label.
+    // In a node's own event, any attribute that the engine has not set for this action may be a
+    // label.
     let keys: &[&str] = match (event.scope.as_str(), action) {
         ("swarm", _) => CLUSTER_ATTRIBUTES,
         (_, "die") => &["name", "exitCode"],

@@ -2,14 +2,16 @@
 //!
 //! # Modules
 //!
-//! * `machine` chooses what the file says about the daemon and its machine, and `cluster` what it says about the cluster.
+//! * `machine` chooses what the file says about the daemon and its machine, and `cluster` what it
+//!   says about the cluster.
 //! * `text` lays the lines out, and bounds their size.
 //!
 //! # Invariants
 //!
-//! The file holds no secret, because no answer is ever printed as a whole. Each field is chosen by name, so one that the API
-//! gains later stays out. Choose only names, ids, addresses, states, numbers and times. Never choose a label, an option, a
-//! URL or the text of an error, which may quote any of those.
+//! The file holds no secret, because no answer is ever printed as a whole. Each field is chosen by
+//! name, so one that the API gains later stays out. Choose only names, ids, addresses, states,
+//! numbers and times. Never choose a label, an option, a URL or the text of an error, which may
+//! quote any of those.
 //!
 //! A question that fails or takes too long costs only its own section.
 
@@ -37,7 +39,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use text::{Answer, Missing, section};
 
-/// The longest wait for an answer. All questions are asked side by side, so this also bounds the command.
+/// The longest wait for an answer. All questions are asked side by side, so this also bounds the
+/// command.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many events each of their two sections asks for.
 const EVENT_COUNT: usize = 200;
@@ -50,7 +53,8 @@ environments, command lines, labels, logs, and the texts of errors that may quot
 with its label. Please read the file before you send it.
 ";
 
-/// Writes the report to `path`, or else to a new file in the working directory. `checks` are those of `doctor`.
+/// Writes the report to `path`, or else to a new file in the working directory. `checks` are those
+/// of `doctor`.
 pub(super) async fn write(
     client: &Client,
     checks: impl Future<Output = Result<Report>>,
@@ -146,7 +150,8 @@ async fn ask<T>(question: impl Future<Output = Result<T>>) -> Answer<T> {
     }
 }
 
-/// Goes by the kind of the error, because its text may quote an address with a password, or a part of an answer.
+/// Goes by the kind of the error, because its text may quote an address with a password, or a part
+/// of an answer.
 fn why_missing(error: &CliError) -> Missing {
     let reason = match error {
         CliError::Daemon { code, .. } => match code {

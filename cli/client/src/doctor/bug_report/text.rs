@@ -50,7 +50,8 @@ impl Line {
     }
 }
 
-/// A heading with the lines for an answer. The last lines are left out if there are too many, so the gravest belong first.
+/// A heading with the lines for an answer. The last lines are left out if there are too many, so
+/// the gravest belong first.
 pub(super) fn section<T>(
     title: &str,
     answer: &Answer<T>,

@@ -1,4 +1,5 @@
-//! Collects the refusals of one request, and has the rules for names and labels, which all kinds of objects share.
+//! Collects the refusals of one request, and has the rules for names and labels, which all kinds of
+//! objects share.
 
 use super::neighbours::Neighbours;
 use crate::Failure;
@@ -27,11 +28,13 @@ const RESERVED_LABELS: [&str; 2] = ["com.docker.", "shoal."];
 pub(super) enum Occasion<'a> {
     /// A deployer asks for them, or the leader does in its place.
     Request(&'a Access),
-    /// They are stored. Only what a container can do with them counts, and not what they are called or have claimed.
+    /// They are stored. Only what a container can do with them counts, and not what they are called
+    /// or have claimed.
     Stored,
 }
 
-/// Checks the specs of one stack against the list. Each method adds its refusals, and [`Self::finish`] returns them all.
+/// Checks the specs of one stack against the list. Each method adds its refusals, and
+/// [`Self::finish`] returns them all.
 pub(crate) struct Check<'a> {
     pub(super) state: &'a State,
     pub(super) stack: &'a str,
@@ -49,9 +52,11 @@ pub(crate) struct Check<'a> {
     pub(super) refusals: Vec<String>,
     /// Whether one of them names a command with which an admin can lift it.
     has_remedy: bool,
-    /// Specs that the stack had until now. Their routes and ports need no grant, unless another stack has them.
+    /// Specs that the stack had until now. Their routes and ports need no grant, unless another
+    /// stack has them.
     pub(super) inherited: Vec<&'a ServiceSpec>,
-    /// Set for an automatic rollback: the refusals of the spec that it leaves, which are no reason to stay with that.
+    /// Set for an automatic rollback: the refusals of the spec that it leaves, which are no reason
+    /// to stay with that.
     pub(super) tolerated: Option<Vec<String>>,
     pub(super) neighbours: Neighbours<'a>,
     /// Whether other stacks of the caller are locked, as far as that has mattered.
@@ -89,7 +94,8 @@ impl<'a> Check<'a> {
         self.is_preview = true;
     }
 
-    /// Says that the routes and ports of these specs are the stack's, although no service has them at the moment.
+    /// Says that the routes and ports of these specs are the stack's, although no service has them
+    /// at the moment.
     pub(crate) fn inherits(&mut self, specs: Vec<&'a ServiceSpec>) {
         self.inherited = specs;
     }
@@ -184,7 +190,8 @@ impl<'a> Check<'a> {
         matches!(self.occasion, Occasion::Stored)
     }
 
-    /// Whether a service gets back a spec that it had. What concerns no other stack is not looked at then.
+    /// Whether a service gets back a spec that it had. What concerns no other stack is not looked
+    /// at then.
     pub(super) const fn is_rollback(&self) -> bool {
         self.tolerated.is_some()
     }
@@ -204,8 +211,8 @@ impl<'a> Check<'a> {
         is_named_after(name, self.stack) && !self.neighbours.is_of_longer_stack(name)
     }
 
-    /// Whether the name leads to an object of the stack, now or once that is created. `holder` has the stack of the
-    /// object that has the name now.
+    /// Whether the name leads to an object of the stack, now or once that is created. `holder` has
+    /// the stack of the object that has the name now.
     pub(super) fn is_own_object(&self, name: &str, holder: Option<Option<&str>>) -> bool {
         holder.map_or_else(|| self.is_own_name(name), |stack| self.is_own(stack))
     }
@@ -231,7 +238,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Refuses the reserved labels other than the `harmless` ones, unless the object `has` them already.
+    /// Refuses the reserved labels other than the `harmless` ones, unless the object `has` them
+    /// already.
     pub(super) fn labels(
         &mut self,
         field: &str,

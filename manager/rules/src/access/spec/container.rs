@@ -26,7 +26,8 @@ const DEFAULT_CAPABILITIES: [&str; 14] = [
     "SYS_CHROOT",
 ];
 
-/// These tune the container's own sockets. Others forward packets, or take memory that no limit counts.
+/// These tune the container's own sockets. Others forward packets, or take memory that no limit
+/// counts.
 const SYSCTLS: [&str; 13] = [
     "kernel/shm_rmid_forced",
     "net/core/somaxconn",
@@ -63,8 +64,8 @@ const ULIMITS: [&str; 14] = [
 
 const CPU_SHARES_DEFAULT: u16 = 1_024;
 
-/// The other drivers make the daemon connect to an address or a socket of the node, and read files there. An empty name is
-/// the node's default, so the options count whatever the name is.
+/// The other drivers make the daemon connect to an address or a socket of the node, and read files
+/// there. An empty name is the node's default, so the options count whatever the name is.
 const LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
 const LOG_OPTIONS: [&str; 10] = [
     "compress",
@@ -80,7 +81,8 @@ const LOG_OPTIONS: [&str; 10] = [
 ];
 
 impl Check<'_> {
-    /// Checks a command of `svc run`. The rest comes from its service, which is within the list unless the stack is locked.
+    /// Checks a command of `svc run`. The rest comes from its service, which is within the list
+    /// unless the stack is locked.
     pub(crate) fn one_off(&mut self, spec: &OneOffSpec) {
         // All of these act inside of the container.
         let OneOffSpec {

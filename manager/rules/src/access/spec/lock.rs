@@ -1,7 +1,8 @@
 //! A stack to which an admin has given more than the list allows is locked for its deployers.
 //!
-//! They would get those rights by a command in its container, but also by a config that it reads, a volume that it shares,
-//! or a failure that rolls it back. So the whole stack is locked, for as long as such a spec runs or can come back by itself.
+//! They would get those rights by a command in its container, but also by a config that it reads, a
+//! volume that it shares, or a failure that rolls it back. So the whole stack is locked, for as
+//! long as such a spec runs or can come back by itself.
 
 use super::check::{Check, Occasion};
 use crate::Failure;
@@ -36,7 +37,8 @@ pub fn locked_stacks(state: &State, access: &Access) -> Vec<LockedStack> {
     names.into_iter().filter_map(locked).collect()
 }
 
-/// Checks that deployers may enter a task of the stack. Files can also be copied through the mounts of one that has ended.
+/// Checks that deployers may enter a task of the stack. Files can also be copied through the mounts
+/// of one that has ended.
 ///
 /// # Errors
 /// The stack is locked, or the task is from a time when it was.
@@ -55,7 +57,8 @@ pub(crate) fn is_confined(state: &State, stack: &str, task: &Task) -> bool {
 }
 
 impl Check<'_> {
-    /// Whether the objects of `stack` are not the caller's to change: it lacks the role there, or that stack is locked.
+    /// Whether the objects of `stack` are not the caller's to change: it lacks the role there, or
+    /// that stack is locked.
     pub(super) fn is_foreign(&self, stack: Option<&str>) -> bool {
         let deploys = |access: &Access| access.role_in(stack) >= Some(Role::Deployer);
         let is_open = |name: &str| self.caller().is_some_and(deploys) && !self.is_locked(name);

@@ -1,7 +1,8 @@
 //! What a check needs to know of other stacks.
 //!
-//! Each part is gathered when it is first needed, from the one state that the check has. So a large deployment walks the store
-//! once, and a change that has no volumes mostly does not walk it at all.
+//! Each part is gathered when it is first needed, from the one state that the check has. So a large
+//! deployment walks the store once, and a change that has no volumes mostly does not walk it at
+//! all.
 
 use shoal_model::volume::sharing;
 use shoal_model::{NetworkId, Service, TaskSpec, is_named_after};
@@ -24,7 +25,8 @@ pub(super) struct Neighbours<'a> {
 #[derive(Default)]
 pub(super) struct Volumes<'a> {
     pub(super) own: BTreeSet<&'a str>,
-    /// Those that are named after the stack, but are another stack's on some node, or have a driver or options there.
+    /// Those that are named after the stack, but are another stack's on some node, or have a driver
+    /// or options there.
     pub(super) closed: BTreeSet<&'a str>,
 }
 
@@ -62,7 +64,8 @@ impl<'a> Neighbours<'a> {
         names.contains(name) || starts.iter().any(|start| name.starts_with(start))
     }
 
-    /// Whether some volume whose name begins with `start` is not the stack's to use. `start` is named after the stack.
+    /// Whether some volume whose name begins with `start` is not the stack's to use. `start` is
+    /// named after the stack.
     pub(super) fn has_foreign_volume_from(&self, start: &str) -> bool {
         let Mounts { names, starts } = self.mounts();
         let mut closed = self.longer_stacks().iter().chain(&self.volumes().closed);
@@ -72,7 +75,8 @@ impl<'a> Neighbours<'a> {
             || names.iter().chain(starts).any(|name| name.starts_with(start))
     }
 
-    /// The names in lower case that the foreign services in a network answer to. `is_foreign` must be the same in each call.
+    /// The names in lower case that the foreign services in a network answer to. `is_foreign` must
+    /// be the same in each call.
     pub(super) fn names_in(
         &self,
         network: NetworkId,

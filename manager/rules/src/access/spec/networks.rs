@@ -17,8 +17,8 @@ const FIELD: &str = "Networks";
 /// The options that an overlay acts on.
 const OPTIONS: [&str; 3] = ["com.docker.network.driver.mtu", "encrypted", "mtu"];
 
-/// The most overlays that a deployer can fill the default pool with. Each gets the lowest free subnet, so without a
-/// bound it could reach any subnet of the pool.
+/// The most overlays that a deployer can fill the default pool with. Each gets the lowest free
+/// subnet, so without a bound it could reach any subnet of the pool.
 pub(super) const DEFAULT_POOL_NETWORKS_MAX: usize = 250;
 
 impl Check<'_> {
@@ -39,7 +39,8 @@ impl Check<'_> {
             self.declare_network(*id, &spec.name);
             self.used_network("Name", &spec.name);
         } else if is_lent {
-            // It is shared by its name. If it is removed meanwhile, the deployment creates it from this spec.
+            // It is shared by its name. If it is removed meanwhile, the deployment creates it from
+            // this spec.
             self.declare_network(*id, &spec.name);
             self.network_settings(spec);
         } else {
@@ -74,8 +75,8 @@ impl Check<'_> {
         self.admins_only(has_options, FIELD, "set options of a task's interface");
     }
 
-    /// A name must not draw the traffic that is meant for another stack, or for the internet. An admin can let others
-    /// into any network later, so that holds in the stack's own networks too.
+    /// A name must not draw the traffic that is meant for another stack, or for the internet. An
+    /// admin can let others into any network later, so that holds in the stack's own networks too.
     pub(super) fn names_in_networks(&mut self, spec: &ServiceSpec) {
         if self.caller().is_none() {
             return;
@@ -141,7 +142,8 @@ impl Check<'_> {
         self.refuse(field, problem);
     }
 
-    /// The names in lower case that are answered in a network by services which the caller can't deploy.
+    /// The names in lower case that are answered in a network by services which the caller can't
+    /// deploy.
     fn foreign_names(&self, id: NetworkId) -> Rc<BTreeSet<String>> {
         self.neighbours.names_in(id, |service| self.is_foreign(service.stack()))
     }
@@ -177,8 +179,9 @@ impl Check<'_> {
         self.network_options(options, has.map(|has| &has.options));
     }
 
-    /// A subnet hides the machines that have its addresses from the whole cluster, and its tasks pass for them. That
-    /// holds within the pools too, so a deployer can only repeat what the network has.
+    /// A subnet hides the machines that have its addresses from the whole cluster, and its tasks
+    /// pass for them. That holds within the pools too, so a deployer can only repeat what the
+    /// network has.
     fn addresses(&mut self, name: &str, ipam: &[IpamConfig]) {
         let stored = self.state.network_by_name(name).filter(|_| self.may_use_network(name));
         let is_kept = |config: &IpamConfig| {
@@ -196,7 +199,8 @@ impl Check<'_> {
         }
     }
 
-    /// Pools that an admin has chosen are meant for the cluster. The default one also covers offices and VPNs.
+    /// Pools that an admin has chosen are meant for the cluster. The default one also covers
+    /// offices and VPNs.
     fn count_new_network(&mut self) {
         self.new_networks += 1;
         let state = self.state;
@@ -220,7 +224,8 @@ impl Check<'_> {
 
     fn attachment(&mut self, id: NetworkId) {
         let stored = self.state.network(id);
-        // The name of a declaration has been checked, but its id counts for as long as no network has that name.
+        // The name of a declaration has been checked, but its id counts for as long as no network
+        // has that name.
         let is_usable = match stored {
             Some(stored) => self.may_use_network(&stored.spec.name),
             None => self.is_stored() || self.declared_networks.contains_key(&id),
@@ -249,7 +254,8 @@ impl Check<'_> {
         }
     }
 
-    /// A network of the nodes can lead into their LAN, so it needs an allowance even if an admin made it for the stack.
+    /// A network of the nodes can lead into their LAN, so it needs an allowance even if an admin
+    /// made it for the stack.
     fn may_use_network(&self, name: &str) -> bool {
         let stored = self.state.network_by_name(name);
         let is_overlay = stored.is_none_or(|stored| stored.spec.local.is_none());

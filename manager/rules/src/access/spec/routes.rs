@@ -63,8 +63,8 @@ impl Check<'_> {
         self.admins_only(is_of_labels, FIELD, "use the options of Traefik's labels");
     }
 
-    /// Traefik's routers and middlewares have one namespace, and a real Traefik may read them too. So a deployer can
-    /// only keep the labels that a service has, or remove all of them.
+    /// Traefik's routers and middlewares have one namespace, and a real Traefik may read them too.
+    /// So a deployer can only keep the labels that a service has, or remove all of them.
     pub(super) fn traefik_labels(&mut self, spec: &ServiceSpec) {
         let wanted = labels_for_traefik(spec);
         let is_off =
@@ -86,7 +86,8 @@ impl Check<'_> {
         let mut inherited = self.inherited.iter().flat_map(|spec| &spec.routes);
         let is_inherited = inherited.any(|route| route.key == *key);
         let granted = if is_inherited { Ok(()) } else { access.require_host(self.stack, host) };
-        // A longer path takes requests from a shorter one, and all paths of a host share its cookies.
+        // A longer path takes requests from a shorter one, and all paths of a host share its
+        // cookies.
         let is_granted = granted.is_ok();
         let is_used = is_granted
             && self.state.routes_of_host(host).any(|other| self.is_foreign(other.service.stack()));
@@ -98,7 +99,8 @@ impl Check<'_> {
         }
     }
 
-    /// A wildcard gets those requests for the names one label below it that the names' own routes leave.
+    /// A wildcard gets those requests for the names one label below it that the names' own routes
+    /// leave.
     fn claim_beside_wildcards(&mut self, key: &RouteKey, access: &Access) {
         let (state, host) = (self.state, &key.host);
         let is_foreign = |route: &Route<'_>| self.is_foreign(route.service.stack());
@@ -137,11 +139,12 @@ impl Check<'_> {
         }
     }
 
-    /// The proxy reaches the service from outside of its networks, and shows its refusals to the client.
+    /// The proxy reaches the service from outside of its networks, and shows its refusals to the
+    /// client.
     fn forward_auth(&mut self, auth: &ForwardAuth) {
         let ForwardAuth { service, port: _, path: _, copy_headers: _ } = auth;
-        // The proxies look for the name within the stack first, and then in the whole cluster. So a short name can
-        // lead to a service of no stack at any later time.
+        // The proxies look for the name within the stack first, and then in the whole cluster. So a
+        // short name can lead to a service of no stack at any later time.
         let stack = self.stack;
         let is_ours = |name: &str| {
             self.state.service_by_name(name).is_none_or(|found| self.is_own(found.stack()))

@@ -1,4 +1,5 @@
-//! Secrets and configs. A template reads only the files of its own task, so it needs no rule of its own.
+//! Secrets and configs. A template reads only the files of its own task, so it needs no rule of its
+//! own.
 
 use super::check::Check;
 use shoal_model::access::allowance::Allowed;

@@ -56,7 +56,8 @@ impl<'a> Check<'a> {
         } = spec;
         own_tasks_only(autoscale.as_ref(), [update, rollback]);
         self.begin("service", name);
-        // Each change of a stack checks all of its stored services, so those look up nothing that can't lock it.
+        // Each change of a stack checks all of its stored services, so those look up nothing that
+        // can't lock it.
         if !self.is_stored() {
             self.name(name, self.state.service_by_name(name).map(|stored| stored.stack()));
             self.stack_label(labels);
@@ -145,7 +146,8 @@ fn stays_in_task(probe: &Probe) {
     )) = probe::Check::parse(check);
 }
 
-/// The autoscaler reads only the load of the service's own tasks, and an update replaces only those.
+/// The autoscaler reads only the load of the service's own tasks, and an update replaces only
+/// those.
 fn own_tasks_only(autoscale: Option<&Autoscale>, rollouts: [&UpdateConfig; 2]) {
     let (None
     | Some(Autoscale {

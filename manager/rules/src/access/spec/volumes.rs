@@ -1,7 +1,7 @@
 //! Volumes and their backups.
 //!
-//! A mount takes whichever volume has its name on the node, also one that the cluster does not know. So here the name
-//! always counts, and not only the stack of the volumes that exist.
+//! A mount takes whichever volume has its name on the node, also one that the cluster does not
+//! know. So here the name always counts, and not only the stack of the volumes that exist.
 
 use super::check::Check;
 use super::neighbours::with_service_name;

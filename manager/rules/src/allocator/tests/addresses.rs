@@ -227,8 +227,8 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// For any requests in any order: nothing is allocated twice (the invariants check every step), and allocation
-    /// succeeds while any address is free.
+    /// For any requests in any order: nothing is allocated twice (the invariants check every step),
+    /// and allocation succeeds while any address is free.
     #[test]
     fn nothing_is_given_twice_and_nothing_is_wasted(events in events()) {
         let mut fixture = fixture("10.1.0.0/27", 8);

@@ -6,7 +6,8 @@ use shoal_model::network::NetworkAttachment;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_model::{NetworkId, Service, ServiceId, ServiceSpec};
 
-/// `80`, `80/udp`, `host:80`, `80@10.0.0.0/8`; `0` leaves the choice to the allocator. The target is 1.
+/// `80`, `80/udp`, `host:80`, `80@10.0.0.0/8`; `0` leaves the choice to the allocator. The target
+/// is 1.
 fn port(text: &str) -> PortConfig {
     let (mode, rest) = match text.strip_prefix("host:") {
         Some(rest) => (PublishMode::Host, rest),
@@ -34,7 +35,8 @@ fn numbers(service: &Service) -> Vec<u16> {
     service.ports.iter().map(|port| port.published).collect()
 }
 
-/// A service with `ports` is refused beside one with `held`, by name; or not, if `expected` is empty.
+/// A service with `ports` is refused beside one with `held`, by name; or not, if `expected` is
+/// empty.
 fn check(held: &str, ports: &str, expected: &str) {
     let mut fixture = Fixture::new();
     fixture.add_service(1, spec("first", &[held])).unwrap();

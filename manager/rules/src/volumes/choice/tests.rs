@@ -9,8 +9,8 @@ const OWN: VolumeId = VolumeId::from_bits(1);
 const OTHER: VolumeId = VolumeId::from_bits(2);
 const NOW: Timestamp = Timestamp::from_seconds(1_000);
 
-/// A word is a letter and the snapshot's second: `k` is in the history, `u` only has the volume's id, `f` is another
-/// volume's, and `l` is in the history but not in the repository.
+/// A word is a letter and the snapshot's second: `k` is in the history, `u` only has the volume's
+/// id, `f` is another volume's, and `l` is in the history but not in the repository.
 fn world(words: &str) -> (Volume, Vec<ListedBackup>) {
     let mut volume = Volume::new(OWN, "db".to_owned(), NodeId::from_bits(1));
     let mut listed = Vec::new();

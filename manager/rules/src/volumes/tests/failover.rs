@@ -42,7 +42,8 @@ fn a_copy_may_be_as_old_as_its_limit_when_the_fence_ends() {
 #[test]
 fn the_wait_for_the_fence_grows_when_heartbeats_slow_down() {
     let data = armed(10, &[(2, 1)]);
-    // With a slowdown of two, these are 30 s of the fence, 1 s of margin, and 3 s more of the down limit.
+    // With a slowdown of two, these are 30 s of the fence, 1 s of margin, and 3 s more of the down
+    // limit.
     for (slowdown, wait_s) in [(1, 16), (2, 34)] {
         let cluster = Cluster { slowdown, ..testing::cluster(ClusterSpec::default()) };
         let state = with(&in_use(&data), Entity::Cluster(Arc::new(cluster)));

@@ -1,4 +1,5 @@
-//! The ways around a check: chosen ids, labels, texts, watches, and what happens between the check and the write.
+//! The ways around a check: chosen ids, labels, texts, watches, and what happens between the check
+//! and the write.
 
 use super::matrix::{item, restore};
 use super::team::{BANK, NODE, SHOP, as_dan, create, send, with_stacks};
@@ -251,7 +252,8 @@ async fn a_task_that_is_older_than_its_services_spec_is_entered_by_its_own() {
 async fn a_restore_from_a_shared_repository_takes_only_backups_of_the_own_stack() {
     for (of, is_restored) in [(SHOP, true), (BANK, false)] {
         let world = with_stacks(&[SHOP, BANK]).await;
-        // The repository says whose backup it is, and a volume of this name may have been another's.
+        // The repository says whose backup it is, and a volume of this name may have been
+        // another's.
         let backup = ListedBackup {
             snapshot: "abcdef01".repeat(8),
             at: Timestamp(0),

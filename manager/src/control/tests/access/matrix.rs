@@ -69,7 +69,8 @@ async fn a_deployer_is_refused_none_of_these_in_its_own_stack() {
     }
 }
 
-/// A new request is in the samples at once, so it needs a row in one of the tables, or else must be closed.
+/// A new request is in the samples at once, so it needs a row in one of the tables, or else must be
+/// closed.
 #[tokio::test]
 async fn all_other_requests_need_an_admin() {
     let world = with_stacks(&[SHOP, BANK]).await;

@@ -1,4 +1,5 @@
-//! A cluster with the stacks `shop` and `bank`, and with `dan` and `vera`, who deploy and view `shop`.
+//! A cluster with the stacks `shop` and `bank`, and with `dan` and `vera`, who deploy and view
+//! `shop`.
 
 use crate::control::tests::World;
 use shoal_model::access::{
@@ -139,7 +140,8 @@ impl Stack {
     }
 }
 
-/// The stacks come last and in their order, so the earlier objects are the same whatever follows them.
+/// The stacks come last and in their order, so the earlier objects are the same whatever follows
+/// them.
 pub(super) async fn with_stacks(stacks: &[Stack]) -> World {
     let world = World::new();
     world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level::V0_2)]).await.unwrap();

@@ -1,7 +1,7 @@
 //! The sentences for the beginning and the end of each kind of condition.
 //!
-//! A condition also ends when its object is removed, or when it is only old. So the sentence for an end says that the
-//! trouble is over, and does not promise that all is well.
+//! A condition also ends when its object is removed, or when it is only old. So the sentence for an
+//! end says that the trouble is over, and does not promise that all is well.
 
 use super::facts::{Facts, Told};
 use shoal_model::condition::{ConditionKind as Kind, Subject};
@@ -26,7 +26,8 @@ pub(super) fn tell(facts: &Facts<'_>) -> Option<Told> {
     Some((tone, text.replace("DATA", data).replace("NAME", facts.name())))
 }
 
-/// `NAME` stands for the name of the condition's subject, and `DATA` for a volume or the cluster's state.
+/// `NAME` stands for the name of the condition's subject, and `DATA` for a volume or the cluster's
+/// state.
 const SENTENCES: &[(Kind, &str, &str)] = &[
     (
         Kind::QuorumLost,

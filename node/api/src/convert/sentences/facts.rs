@@ -52,7 +52,8 @@ impl Facts<'_> {
     }
 }
 
-/// An image's name without its digest. Of a name that is only a digest, or a container's id, the beginning.
+/// An image's name without its digest. Of a name that is only a digest, or a container's id, the
+/// beginning.
 pub(super) fn short(name: &str) -> &str {
     let name = name.split_once('@').map_or(name, |(name, _)| name);
     let digits = name.strip_prefix("sha256:").unwrap_or(name);

@@ -1,4 +1,5 @@
-//! The sentences about the objects of one engine: containers, images, volumes, networks and the daemon itself.
+//! The sentences about the objects of one engine: containers, images, volumes, networks and the
+//! daemon itself.
 
 use super::facts::{Facts, Told, capitalized, short};
 use shoal_model::event::{EventType, SERVICE_NAME_LABEL};

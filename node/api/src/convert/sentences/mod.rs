@@ -1,7 +1,7 @@
 //! Tells an event as a sentence for people, with names in place of ids.
 //!
-//! A sentence is made when the event is answered, from what the caller may see of it, and is never stored. It never has
-//! the command line of an exec, or anything that a task has said.
+//! A sentence is made when the event is answered, from what the caller may see of it, and is never
+//! stored. It never has the command line of an exec, or anything that a task has said.
 
 mod cluster;
 mod conditions;
@@ -21,7 +21,8 @@ pub(crate) struct Sentence {
     pub(crate) tone: Tone,
 }
 
-/// The sentence of an event. `node` is the name of the node that it happened on, and `node_name` knows all present nodes.
+/// The sentence of an event. `node` is the name of the node that it happened on, and `node_name`
+/// knows all present nodes.
 pub(crate) fn tell(
     event: &Event,
     node: Option<&str>,

@@ -27,7 +27,8 @@ impl Attempts {
         }
         all.insert(address, rested_at);
         if all.len() > ADDRESSES_MAX {
-            // A full table must refuse nobody, so it forgets the half that has made the fewest attempts.
+            // A full table must refuse nobody, so it forgets the half that has made the fewest
+            // attempts.
             let mut entries = Vec::from_iter(std::mem::take(&mut *all));
             entries.sort_by_key(|(_, at)| *at);
             all.extend(entries.split_off(ADDRESSES_MAX / 2));

@@ -1,7 +1,8 @@
-//! Accepts the connections of the access port, ends their TLS, and cuts those that may no longer go on.
+//! Accepts the connections of the access port, ends their TLS, and cuts those that may no longer go
+//! on.
 //!
-//! All of that runs on one thread, which exists only while the port is open. So no flood of handshakes delays the threads
-//! that answer the daemon's sockets and send the node's heartbeats.
+//! All of that runs on one thread, which exists only while the port is open. So no flood of
+//! handshakes delays the threads that answer the daemon's sockets and send the node's heartbeats.
 
 use super::peer::Peer;
 use super::requests::Requests;
@@ -20,12 +21,15 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Connections that have not logged in. Beyond that, the address that has most of them loses its oldest.
+/// Connections that have not logged in. Beyond that, the address that has most of them loses its
+/// oldest.
 const STRANGERS_MAX: usize = 256;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a stranger has after the handshake to send a request and read the answer. A login may wait for a provider.
+/// How long a stranger has after the handshake to send a request and read the answer. A login may
+/// wait for a provider.
 const STRANGER_TIME_MAX: Duration = Duration::from_secs(30);
-/// A connection is cut this much later than it has to go, so that whoever has logged out or closed the port learns of it.
+/// A connection is cut this much later than it has to go, so that whoever has logged out or closed
+/// the port learns of it.
 const LAST_ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 /// What the kernel holds in each direction between the relay and the server.
 const PAIR_BUFFER_BYTES: usize = 32 << 10;
@@ -149,7 +153,8 @@ impl Shared {
         }
     }
 
-    /// Returns the way to a server for one connection, and a guard that tells it when the connection has ended.
+    /// Returns the way to a server for one connection, and a guard that tells it when the
+    /// connection has ended.
     fn start_server(&self, peer: &Arc<Peer>) -> io::Result<(UnixStream, DropGuard)> {
         let (ours, theirs) = UnixStream::pair()?;
         for end in [&ours, &theirs] {
@@ -163,7 +168,8 @@ impl Shared {
             let Ok(theirs) = UnixStream::from_std(theirs) else { return };
             let logged_in = peer.logged_in.clone();
             let mut serving = requests.serve(theirs, peer, closed);
-            // A request that has begun is finished, but that of a stranger must not outlast the stranger's place.
+            // A request that has begun is finished, but that of a stranger must not outlast the
+            // stranger's place.
             if ended.run_until_cancelled(&mut serving).await.is_none() && logged_in.is_cancelled() {
                 serving.await;
             }

@@ -21,7 +21,8 @@ pub(super) struct Peer {
     pub(super) certificate: Option<CredentialDigest>,
     /// Cancelled at the first request with a valid credential.
     pub(super) logged_in: CancellationToken,
-    /// That of the latest request. HTTP/1.1 begins a request only after the answer to the last one has ended.
+    /// That of the latest request. HTTP/1.1 begins a request only after the answer to the last one
+    /// has ended.
     login: watch::Sender<Option<Authenticated>>,
     slot: Mutex<Option<Slot>>,
 }
@@ -62,7 +63,8 @@ impl Peer {
     }
 }
 
-/// Counts the connections of those who have logged in. Strangers and the daemon's sockets have bounds of their own.
+/// Counts the connections of those who have logged in. Strangers and the daemon's sockets have
+/// bounds of their own.
 pub(super) struct Slots {
     connections_max: usize,
     held: Mutex<BTreeMap<String, usize>>,

@@ -32,7 +32,8 @@ use tokio_util::sync::CancellationToken;
 /// The routes by which somebody gets a credential. Strangers reach no others.
 const LOGIN_PREFIX: &str = "/shoal/v1/login/";
 const LOGIN_BYTES_MAX: usize = 16 << 10;
-/// The most bytes of a request's line and headers. Docker's client sends all its registry logins in one header.
+/// The most bytes of a request's line and headers. Docker's client sends all its registry logins in
+/// one header.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// The most connections of all who have logged in.
 const LOGGED_IN_MAX: usize = 2_048;
@@ -65,7 +66,8 @@ impl Requests {
         }
     }
 
-    /// Serves the plain end of a connection. Once `closed` is cancelled, it refuses further requests.
+    /// Serves the plain end of a connection. Once `closed` is cancelled, it refuses further
+    /// requests.
     pub(super) fn serve(
         self: &Arc<Self>,
         stream: UnixStream,
@@ -157,7 +159,8 @@ impl Requests {
         exchange::answer(self.table.clone(), api, Ok(request)).await
     }
 
-    /// A login takes turns only where it asks the leader or a provider, so a slow client or provider holds up no other.
+    /// A login takes turns only where it asks the leader or a provider, so a slow client or
+    /// provider holds up no other.
     async fn log_in(&self, address: SocketAddr, request: Request) -> ApiResult {
         if !self.attempts.admits(address.ip(), Instant::now()) {
             self.refused(address, "too many logins");
@@ -178,8 +181,8 @@ impl Requests {
         (self.page)(request, connect).await.map(Body::new)
     }
 
-    /// The requests of the dashboard's server are authenticated like all others. They leave the [`Peer`] as it is, which
-    /// must keep the rights with which a terminal was opened.
+    /// The requests of the dashboard's server are authenticated like all others. They leave the
+    /// [`Peer`] as it is, which must keep the rights with which a terminal was opened.
     fn connector(self: &Arc<Self>, digest: CredentialDigest, address: SocketAddr) -> Connect {
         let this = Arc::clone(self);
         let answer: Answer = Arc::new(move |request| {
@@ -202,7 +205,8 @@ impl Requests {
     }
 }
 
-/// Whether the dashboard's server answers for this path. Its files have a dot in their names, and no folder.
+/// Whether the dashboard's server answers for this path. Its files have a dot in their names, and
+/// no folder.
 fn is_of_page(path: &str) -> bool {
     match path.trim_start_matches('/').split_once('/') {
         Some((first, _)) => matches!(first, "api" | "ui"),
@@ -210,8 +214,8 @@ fn is_of_page(path: &str) -> bool {
     }
 }
 
-/// A script can't add headers to a web socket, so there the token is among the protocols that it offers. A query or a
-/// cookie is never looked at.
+/// A script can't add headers to a web socket, so there the token is among the protocols that it
+/// offers. A query or a cookie is never looked at.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let given = text(AUTHORIZATION).and_then(|value| value.split_once(' '));
@@ -222,8 +226,8 @@ fn token(headers: &HeaderMap) -> Option<&str> {
     })
 }
 
-/// Refuses what the page of another site has made a browser send. The browser writes both headers, and `Host` serves no
-/// other purpose.
+/// Refuses what the page of another site has made a browser send. The browser writes both headers,
+/// and `Host` serves no other purpose.
 fn check_origin(headers: &HeaderMap) -> ApiResult<()> {
     let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
     let site = origin.as_bytes().strip_prefix(b"https://");

@@ -39,7 +39,8 @@ pub struct PortSetup {
     pub named: Option<Issued>,
 }
 
-/// The dashboard's server, which `shoal ui` runs too. It is one more client of the API, and has no rights of its own.
+/// The dashboard's server, which `shoal ui` runs too. It is one more client of the API, and has no
+/// rights of its own.
 ///
 /// For a request without a login it gets no `Connect`, and then serves only the page's files.
 pub type ServePage =
@@ -47,5 +48,6 @@ pub type ServePage =
 
 type PageBody = UnsyncBoxBody<Bytes, io::Error>;
 
-/// Opens a connection to the API on which every request counts as sent with the browser's credential.
+/// Opens a connection to the API on which every request counts as sent with the browser's
+/// credential.
 pub(super) type Connect = Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;

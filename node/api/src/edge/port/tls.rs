@@ -1,7 +1,9 @@
-//! The TLS of the access port: which certificate a client is shown, and whether it is asked for its own.
+//! The TLS of the access port: which certificate a client is shown, and whether it is asked for its
+//! own.
 //!
-//! Browsers always name an application protocol (ALPN), and Docker's client names none. A browser must not be asked for a
-//! certificate, because it would open a dialog for that, and fail its web sockets.
+//! Browsers always name an application protocol (ALPN), and Docker's client names none. A browser
+//! must not be asked for a certificate, because it would open a dialog for that, and fail its web
+//! sockets.
 
 use super::setup::PortSetup;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -122,7 +124,8 @@ fn config(issued: &Issued, clients: Clients) -> Result<Arc<ServerConfig>, rustls
     Ok(Arc::new(config))
 }
 
-/// Accepts any certificate whose key the client has. What that is worth is looked up by its digest, for each request.
+/// Accepts any certificate whose key the client has. What that is worth is looked up by its digest,
+/// for each request.
 #[derive(Debug)]
 struct AnyOwnedKey(WebPkiSupportedAlgorithms);
 

@@ -1,4 +1,5 @@
-//! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
+//! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's
+//! wording.
 
 use crate::caller::Permission::Write;
 use crate::convert::image_in::{body_reader, switch};
@@ -85,7 +86,8 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     let builder = Arc::clone(&api.builder);
     let mut receiving =
         async move { Ok((builder.receive(source, &options).await?, options)) }.boxed();
-    // An upload is read before the answer begins. A download comes after that, when a hang-up is noticed.
+    // An upload is read before the answer begins. A download comes after that, when a hang-up is
+    // noticed.
     if is_upload {
         receiving = std::future::ready(Ok(receiving.await?)).boxed();
     }
@@ -124,7 +126,8 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     Ok(answer(steps.chain(end.flat_map(stream::iter)).boxed()))
 }
 
-/// The id by which other requests refer to a build. A confined caller can't choose it, and so meets no build of others.
+/// The id by which other requests refer to a build. A confined caller can't choose it, and so meets
+/// no build of others.
 fn build_id(api: &Api, params: &Params) -> ApiResult<String> {
     if !is_confined(api) {
         return Ok(params.get("buildid").map_or_else(random_id, str::to_owned));

@@ -1,4 +1,5 @@
-//! The entry points of the BuildKit API: two upgrades of HTTP/1, and HTTP/2 from a connection's first byte.
+//! The entry points of the BuildKit API: two upgrades of HTTP/1, and HTTP/2 from a connection's
+//! first byte.
 
 use super::build::{cache_type, no_buildkit, prune_cache, selection};
 use crate::caller::Permission::Write;
@@ -28,7 +29,8 @@ use std::sync::Arc;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        // Only an admin's calls are served. buildx shows why a call is refused, but not why an upgrade is.
+        // Only an admin's calls are served. buildx shows why a call is refused, but not why an
+        // upgrade is.
         post("/grpc", Write.deployer(), grpc),
         post("/session", Write.deployer(), session),
         table::grpc(Write.admin(), serve_grpc),

@@ -137,7 +137,8 @@ async fn exec_start(
     Ok(Client::with_upgrade(upgrade).join(&api, streams, keys, on_detach.boxed()))
 }
 
-/// A program that can't be executed: clients read why as its output and then, with [`exec_inspect`], code 126 or 127.
+/// A program that can't be executed: clients read why as its output and then, with
+/// [`exec_inspect`], code 126 or 127.
 fn failure_streams(reason: &str, tty: bool) -> AttachStreams {
     let chunk = OutputChunk {
         stream: if tty { StdStream::Stdout } else { StdStream::Stderr },

@@ -71,8 +71,8 @@ async fn create(
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
-/// An image of another platform than the wanted one is "not found", so that the client pulls. If none is wanted, a
-/// foreign image gets a warning: the kernel may have an emulator for it.
+/// An image of another platform than the wanted one is "not found", so that the client pulls. If
+/// none is wanted, a foreign image gets a warning: the kernel may have an emulator for it.
 fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<Option<String>> {
     let found = api.engine()?.image_inspect(name)?.platform();
     let is_wanted = wanted.is_some();

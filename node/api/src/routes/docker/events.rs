@@ -35,7 +35,8 @@ async fn own_events(State(api): State<Api>, params: Params, headers: http::Heade
             api.events.listen_as(access, filter.clone()).await?.map_err(ApiError::from).boxed()
         }
     };
-    // A reader's filters are applied again after the redaction. Otherwise they would confirm a guess of a hidden text.
+    // A reader's filters are applied again after the redaction. Otherwise they would confirm a
+    // guess of a hidden text.
     let caller = api.caller.clone();
     let version = params.version;
     let visible = events.map_ok(move |event| caller.visible(event));

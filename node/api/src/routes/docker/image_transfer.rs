@@ -66,7 +66,8 @@ pub(crate) async fn resolve(
     Ok(image_out::distribution(&api.engine()?.image_distribution(name, auth).await?))
 }
 
-/// For a caller who is not an admin, the cluster has only the images of its stacks and the allowed ones.
+/// For a caller who is not an admin, the cluster has only the images of its stacks and the allowed
+/// ones.
 async fn resolve_confined(
     api: &Api,
     name: &str,
@@ -173,7 +174,8 @@ async fn pull(api: &Api, image: &str, params: &Params, headers: &HeaderMap) -> A
         }
         Ok(Vec::new())
     };
-    // A failure before the registry has sent the manifest is reported in the status, not in the stream.
+    // A failure before the registry has sent the manifest is reported in the status, not in the
+    // stream.
     let mut lines = with_result(progress_lines(progress), work).boxed();
     let first = lines.next().await.transpose()?;
     Ok(json_lines(api, stream::iter(first.map(Ok)).chain(lines)))

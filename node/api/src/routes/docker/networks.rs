@@ -337,8 +337,8 @@ fn was_removed(removal: ApiResult<()>) -> ApiResult<bool> {
     }
 }
 
-/// The name and the id of a network, if this node can resolve them: a worker leaves those of the cluster to the
-/// managers.
+/// The name and the id of a network, if this node can resolve them: a worker leaves those of the
+/// cluster to the managers.
 async fn called(api: &Api, id: &str) -> ApiResult<Vec<String>> {
     if let Some(network) = api.engine()?.network_find(id)? {
         return Ok(vec![network.name.clone(), network.id.clone()]);

@@ -69,8 +69,8 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
         && labels_match(&service.spec.labels, filters.get("label"))
 }
 
-/// The warnings that only this machine can give: about the volumes of its copy of the image, and about new ports that
-/// its firewall closes. All others are the leader's.
+/// The warnings that only this machine can give: about the volumes of its copy of the image, and
+/// about new ports that its firewall closes. All others are the leader's.
 pub(crate) async fn local_warnings(
     api: &Api,
     spec: &ServiceSpec,
@@ -91,8 +91,8 @@ pub(crate) async fn local_warnings(
     warnings
 }
 
-/// Names the volumes of the image that would cover a part of a named volume. If this node lacks the image, the task's node
-/// reports them once the task runs.
+/// Names the volumes of the image that would cover a part of a named volume. If this node lacks the
+/// image, the task's node reports them once the task runs.
 pub(crate) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String> {
     let Ok(image) = api.engine_unchecked().image_inspect(&spec.task.container.image) else {
         return Vec::new();
@@ -171,7 +171,8 @@ pub(crate) async fn complete(api: &Api, mut spec: ServiceSpec) -> ApiResult<Serv
     Ok(spec)
 }
 
-/// `None` if this machine does not know the zone. The leader then keeps the rules that it has, or refuses the spec.
+/// `None` if this machine does not know the zone. The leader then keeps the rules that it has, or
+/// refuses the spec.
 async fn read_zone(name: &str) -> Option<Zone> {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "/_+-".contains(it);
     if !name.chars().all(is_plain) {

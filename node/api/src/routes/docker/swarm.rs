@@ -134,7 +134,8 @@ async fn join(State(api): State<Api>, Typed(body, at): Typed<JoinRequest>) -> Ap
     match api.lifecycle.local().state {
         // A node that could not return joins again: with the same key it is the same node.
         LocalState::Error(_) => api.lifecycle.join(options).await?,
-        // A member that has lost its managers may be shown the way. Any other gets Docker's refusal.
+        // A member that has lost its managers may be shown the way. Any other gets Docker's
+        // refusal.
         LocalState::Active => {
             api.lifecycle.join(options).await.or_else(|_| require_no_cluster(&api))?
         }
@@ -147,7 +148,8 @@ async fn join(State(api): State<Api>, Typed(body, at): Typed<JoinRequest>) -> Ap
 }
 
 async fn leave(State(api): State<Api>, params: Params) -> ApiResult {
-    // A forced leave also clears away what a damaged membership has left on a node that now starts alone.
+    // A forced leave also clears away what a damaged membership has left on a node that now starts
+    // alone.
     let force = params.flag("force");
     if !force && api.lifecycle.local().state == LocalState::Inactive {
         return Err(ApiError::unavailable("This node is not part of a swarm"));
@@ -160,8 +162,8 @@ async fn leave(State(api): State<Api>, params: Params) -> ApiResult {
     Ok(done(warnings))
 }
 
-/// Names the volumes on this machine's disk that its running tasks mount. The engine is asked, because a node may
-/// leave without any manager.
+/// Names the volumes on this machine's disk that its running tasks mount. The engine is asked,
+/// because a node may leave without any manager.
 async fn volumes_left_behind(api: &Api) -> Vec<String> {
     let running =
         api.engine_unchecked().list_shared(ListFilter::default()).await.unwrap_or_default();

@@ -18,7 +18,8 @@ use shoal_wire::docker::task as wire;
 use shoal_wire::v1::one_off::WITH_ONE_OFFS;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Docker's filter takes every task state, even those that are never desired. Its `accepted` is our `ready`.
+/// Docker's filter takes every task state, even those that are never desired. Its `accepted` is our
+/// `ready`.
 const DESIRED_STATES: [&str; 14] = [
     "running",
     "shutdown",
@@ -60,7 +61,8 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     }
     let mut services = named_services(&api, &filters).await?;
     if filters.contains_key("label") {
-        // As in Docker, a task is selected by the labels of its service. `docker stack ps` relies on it.
+        // As in Docker, a task is selected by the labels of its service. `docker stack ps` relies
+        // on it.
         let all = cluster::services(&api).await?.into_iter().map(|view| view.service);
         let labelled =
             all.filter(|service| labels_match(&service.spec.labels, filters.get("label")));
@@ -77,7 +79,8 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let request = ListTasks { service_id: only(&services), node_id: None, with_one_offs };
     let tasks = cluster::ask(&api, request).await?;
     let networks = networks_of(&api, &tasks).await?;
-    // Only the progress display of Docker's client sends this filter. It counts the slots and nodes of all rows.
+    // Only the progress display of Docker's client sends this filter. It counts the slots and nodes
+    // of all rows.
     let has_history = !filters.contains_key("_up-to-date");
     let shown = tasks
         .into_iter()

@@ -35,8 +35,8 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// A new key is put in force after it was sent, and before the response ends. A crash then never leaves a manager
-/// locked with a key that nobody has seen.
+/// A new key is put in force after it was sent, and before the response ends. A crash then never
+/// leaves a manager locked with a key that nobody has seen.
 async fn unlock_key(State(api): State<Api>) -> ApiResult {
     let cluster = cluster::cluster(&api).await?;
     let key = cluster.next_unlock_key.as_ref().or(cluster.unlock_key.as_ref());

@@ -47,7 +47,8 @@ async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> ApiResult 
     Ok(Json(local_out::volume(&volume)).into_response())
 }
 
-/// Docker updates only the volumes of CSI plugins, and there are none. So these are its answers without any.
+/// Docker updates only the volumes of CSI plugins, and there are none. So these are its answers
+/// without any.
 async fn update(State(api): State<Api>, Path(name): Path<String>, params: Params) -> ApiResult {
     if !api.lifecycle.local().control_available {
         return Err(ApiError::unavailable(

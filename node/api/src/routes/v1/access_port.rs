@@ -62,7 +62,8 @@ async fn report(api: &Api) -> ApiResult<wire::PortReport> {
     let question = CheckAccessPort { expected: view.is_open.then(|| (view.number, view.pin())) };
     let nodes = api.control.nodes();
     let mut asked = Vec::new();
-    // A port that was never open has no listener, and the managers may be too old to know the question.
+    // A port that was never open has no listener, and the managers may be too old to know the
+    // question.
     for manager in view.managers.iter().filter(|_| !view.root_der.is_empty()) {
         asked.push(nodes.ask(Some(manager.node_id), &question));
     }

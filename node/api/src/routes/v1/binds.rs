@@ -1,4 +1,5 @@
-//! Asks nodes whether they have the paths that a stack binds. The leader has said which nodes need which.
+//! Asks nodes whether they have the paths that a stack binds. The leader has said which nodes need
+//! which.
 
 use crate::state::Api;
 use futures_util::future;

@@ -1,4 +1,5 @@
-//! Builds in a cluster of several architectures: the plan, and the image that is made of the platforms' results.
+//! Builds in a cluster of several architectures: the plan, and the image that is made of the
+//! platforms' results.
 
 use crate::caller::Permission::Write;
 use crate::cluster::{ask, require_manager};
@@ -38,8 +39,8 @@ async fn plan(api: Api, call: V1<(), wire::WantedBuilds>) -> ApiResult<Vec<wire:
     Ok(ask(&api, PlanBuilds(builds)).await?.into_iter().map(write_plan).collect())
 }
 
-/// A worker builds everything by itself, and so does a manager beside nodes of 0.1.0. A build that no other node could
-/// help with, and that no service waits for, also works without a quorum.
+/// A worker builds everything by itself, and so does a manager beside nodes of 0.1.0. A build that
+/// no other node could help with, and that no service waits for, also works without a quorum.
 fn needs_leader(api: &Api, builds: &[WantedBuild]) -> bool {
     let nodes = api.control.known_nodes();
     let mut descriptions = nodes.iter().filter_map(|node| node.description.as_ref());
@@ -122,7 +123,8 @@ async fn combine(api: Api, call: V1<BuildQuery, Combination>) -> ApiResult<Combi
     combined
 }
 
-/// The image with this manifest, which is fetched if another node has it. With a `stack`, it must have been built for that.
+/// The image with this manifest, which is fetched if another node has it. With a `stack`, it must
+/// have been built for that.
 async fn part(
     api: &Api,
     stack: Option<&str>,

@@ -24,7 +24,8 @@ use shoal_wire::docker::volume_policy::VolumePolicy;
 use shoal_wire::v1::review::{HELD_VOLUMES, REVIEW_POLICY, Warnings};
 use shoal_wire::v1::volume::{self as wire, OperationKind};
 
-/// A shorter start of an id could be taken for a name, and then another volume's data would be replaced.
+/// A shorter start of an id could be taken for a name, and then another volume's data would be
+/// replaced.
 const ID_PREFIX_CHARS_MIN: usize = 12;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -222,7 +223,8 @@ pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
     }
 }
 
-/// `visible` are the volumes that the caller sees. One of them may be called `name` in the file of its stack.
+/// `visible` are the volumes that the caller sees. One of them may be called `name` in the file of
+/// its stack.
 async fn unknown(api: &Api, name: &str, visible: &[Volume]) -> ApiError {
     let is_meant = |volume: &&Volume| {
         volume.stack().is_some_and(|stack| volume.name == format!("{stack}_{name}"))

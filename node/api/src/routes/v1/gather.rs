@@ -1,6 +1,7 @@
 //! Merges the journals of all nodes into one stream of events, and follows them.
 //!
-//! A node speaks only for itself: its name is added here, and only managers are believed about the cluster's objects.
+//! A node speaks only for itself: its name is added here, and only managers are believed about the
+//! cluster's objects.
 
 use super::peers::{self, Answer, Peer};
 use crate::convert::sentences::{self, Sentence};

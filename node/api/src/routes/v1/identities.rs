@@ -1,4 +1,5 @@
-//! Users, tokens, their grants and their logins. Secrets are made here, and only their digests go to the managers.
+//! Users, tokens, their grants and their logins. Secrets are made here, and only their digests go
+//! to the managers.
 
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{ask, ask_for_stranger};
@@ -25,7 +26,8 @@ use std::str::FromStr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long an answer waits until this manager's copy of the store has the credential that the leader has written.
+/// How long an answer waits until this manager's copy of the store has the credential that the
+/// leader has written.
 const ARRIVAL_MAX: Duration = Duration::from_secs(2);
 const ARRIVAL_PAUSE: Duration = Duration::from_millis(5);
 
@@ -226,7 +228,8 @@ pub(super) async fn new_token(api: &Api) -> ApiResult<(String, CredentialDigest)
     Ok(token_for(&ask_for_stranger(api, GetAccessPort).await?))
 }
 
-/// Waits until this manager knows a new credential, so that its owner's next request does not overtake it.
+/// Waits until this manager knows a new credential, so that its owner's next request does not
+/// overtake it.
 pub(super) async fn await_login(api: &Api, digest: &CredentialDigest) {
     let deadline = Instant::now() + ARRIVAL_MAX;
     while api.control.authenticate(digest).is_err() && Instant::now() < deadline {

@@ -1,4 +1,5 @@
-//! The logs of a stack, a service or a task as typed lines, with those of containers that were removed.
+//! The logs of a stack, a service or a task as typed lines, with those of containers that were
+//! removed.
 
 use super::peers::{self, Peer};
 use crate::caller::Permission::ReadSensitive;
@@ -31,8 +32,8 @@ use tokio::sync::mpsc;
 const LINE_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The same for the logs of removed containers, while the live lines wait behind them.
 const REMOVED_LINE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How much each line extends these times. Only the lines of a node with a task extend them, or any worker could hold up
-/// any log.
+/// How much each line extends these times. Only the lines of a node with a task extend them, or any
+/// worker could hold up any log.
 const WAIT_PER_LINE: Duration = Duration::from_millis(100);
 
 pub(super) fn routes() -> Vec<Route> {
@@ -152,7 +153,8 @@ async fn answer(api: &Api, sources: Sources, request: LogsRequest) -> ApiResult 
     Ok(v1_lines(api, lines.boxed()))
 }
 
-/// What a node has now, oldest first. The logs of tasks that will be followed are left to their follower.
+/// What a node has now, oldest first. The logs of tasks that will be followed are left to their
+/// follower.
 fn past(
     api: &Api,
     peer: &Peer,

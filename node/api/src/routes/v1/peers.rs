@@ -51,8 +51,9 @@ pub(super) fn silent(id: Option<NodeId>, name: String, err: &RpcError) -> Silent
     SilentNode { node_id, node: name, error: err.message.clone() }
 }
 
-/// Ends an answer at its first error, and with an error once it has been waited for longer than `most`. Each item
-/// earns `per_item` back. A merge waits for the slowest node, so this keeps one node from holding up all others.
+/// Ends an answer at its first error, and with an error once it has been waited for longer than
+/// `most`. Each item earns `per_item` back. A merge waits for the slowest node, so this keeps one
+/// node from holding up all others.
 pub(super) fn within<T: Send + 'static>(
     answer: Answer<T>,
     most: Duration,

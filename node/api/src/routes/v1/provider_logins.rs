@@ -1,4 +1,5 @@
-//! Logins through providers of OpenID Connect. This manager checks the token, and the leader decides whose it is.
+//! Logins through providers of OpenID Connect. This manager checks the token, and the leader
+//! decides whose it is.
 
 use super::identities::{await_login, new_token};
 use crate::caller::Permission::{Read, Write};

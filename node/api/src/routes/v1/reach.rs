@@ -1,5 +1,5 @@
-//! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the client to its node.
-//! It also joins a client to the builder of another node.
+//! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the
+//! client to its node. It also joins a client to the builder of another node.
 
 use crate::audit_trail::Trail;
 use crate::caller::Permission::{Read, Write};
@@ -52,7 +52,8 @@ async fn choose(api: Api, call: V1) -> ApiResult<ChosenTask> {
     Ok(ChosenTask { id, name: task.name(), container_id })
 }
 
-/// The connection becomes a [tunnel](shoal_transport::tunnel) to `port` of the task, or else to its part of its node's API.
+/// The connection becomes a [tunnel](shoal_transport::tunnel) to `port` of the task, or else to its
+/// part of its node's API.
 async fn tunnel(
     State(api): State<Api>,
     Path(name): Path<String>,
@@ -175,8 +176,8 @@ fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
     Ok(hyper::upgrade::on(request))
 }
 
-/// `trail` is given for a tunnel to a node's API, in which the node may refuse the request. `end` closes the tunnel, and is
-/// cancelled when that has closed.
+/// `trail` is given for a tunnel to a node's API, in which the node may refuse the request. `end`
+/// closes the tunnel, and is cancelled when that has closed.
 fn switch(
     end: CancellationToken,
     upgrade: OnUpgrade,
@@ -229,28 +230,31 @@ async fn join(
     }
 }
 
-/// Whether the node's first answer in a tunnel has the status 403. `None` until `start` has enough of it. Only root's
-/// tunnels can have a second answer.
+/// Whether the node's first answer in a tunnel has the status 403. `None` until `start` has enough
+/// of it. Only root's tunnels can have a second answer.
 fn begins_with_refusal(start: &mut Vec<u8>, bytes: &[u8]) -> Option<bool> {
     const LENGTH_BYTES: usize = 4;
     // The client chooses the version.
     const VERSION_BYTES: usize = "HTTP/1.1".len();
     const REFUSAL: &[u8] = b" 403";
     const STATUS_AT: usize = LENGTH_BYTES + VERSION_BYTES;
-    // Before the first frame of data there are only those that confirm the client's frames, and all their bits are set.
+    // Before the first frame of data there are only those that confirm the client's frames, and all
+    // their bits are set.
     let is_before = start.is_empty();
     let data = bytes.iter().skip_while(|byte| is_before && **byte == u8::MAX);
     start.extend(data.take(STATUS_AT + REFUSAL.len()));
     start.get(STATUS_AT..STATUS_AT + REFUSAL.len()).map(|status| status == REFUSAL)
 }
 
-/// Copies one direction of a tunnel. Errors are dropped, because both ends notice a failure by themselves.
+/// Copies one direction of a tunnel. Errors are dropped, because both ends notice a failure by
+/// themselves.
 async fn pass(from: &mut (dyn AsyncRead + Send + Unpin), to: &mut (dyn AsyncWrite + Send + Unpin)) {
     drop(tokio::io::copy_buf(&mut BufReader::with_capacity(PASS_BYTES, from), to).await);
     drop(to.shutdown().await);
 }
 
-/// The task that `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task's id stands for, and its container.
+/// The task that `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task's id stands for, and its
+/// container.
 async fn find(api: &Api, text: &str) -> ApiResult<(Task, ContainerId)> {
     let candidates = candidates(api, text).await?.into_iter();
     let started = candidates.filter_map(|task| {
@@ -295,7 +299,8 @@ async fn candidates(api: &Api, text: &str) -> ApiResult<Vec<Task>> {
         found => found?.service,
     };
     let mut tasks = cluster::tasks(api, Some(service.id), None).await?;
-    // A script that names the service must not run in an untried version. A canary is reached by its id.
+    // A script that names the service must not run in an untried version. A canary is reached by
+    // its id.
     tasks.retain(|task| !service.is_canary(task));
     match place.map(|place| (place, place.parse::<u64>())) {
         None => {}

@@ -88,8 +88,8 @@ fn failure(action: &str, err: &RegistryError) -> ApiError {
     ApiError::new(status, format!("failed to {action}: {reason}"))
 }
 
-/// Decides what a service's spec gets for an image's name. A registry that does not answer only costs a warning, as with
-/// Docker's client. A name that nodes disagree on is an error.
+/// Decides what a service's spec gets for an image's name. A registry that does not answer only
+/// costs a warning, as with Docker's client. A name that nodes disagree on is an error.
 async fn pin(api: Api, call: V1<ImageQuery>) -> ApiResult<PinnedImage> {
     // Only a manager can use the answer, so a worker must not keep its user waiting for a registry.
     require_manager(&api)?;
@@ -114,8 +114,8 @@ async fn pin(api: Api, call: V1<ImageQuery>) -> ApiResult<PinnedImage> {
     }
 }
 
-/// A name with a digest stays as it is. Its platforms are looked up only if the nodes differ, so that no other cluster
-/// waits for a registry here. The leader warns of a spec that lacks them.
+/// A name with a digest stays as it is. Its platforms are looked up only if the nodes differ, so
+/// that no other cluster waits for a registry here. The leader warns of a spec that lacks them.
 async fn with_platforms(api: &Api, name: String, auth: Option<RegistryAuth>) -> PinnedImage {
     let nodes = api.control.known_nodes();
     let platforms: Vec<_> = nodes.iter().filter_map(Node::platform).collect();

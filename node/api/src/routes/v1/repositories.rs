@@ -19,8 +19,9 @@ use shoal_queries::questions::ListBackups;
 /// Nodes that are asked to read a repository, one after the other.
 const READERS_MAX: usize = 3;
 
-/// The repository at `location`. Without a `secret` it has the one that the cluster opens it with, if there is one, and
-/// preferably that of the volume with this `name`. A repository that the cluster does not use gets that volume's secret too.
+/// The repository at `location`. Without a `secret` it has the one that the cluster opens it with,
+/// if there is one, and preferably that of the volume with this `name`. A repository that the
+/// cluster does not use gets that volume's secret too.
 pub(super) async fn named(
     api: &Api,
     location: String,
@@ -60,7 +61,8 @@ fn restored_from(volume: &Volume) -> Option<&Repository> {
     }
 }
 
-/// The backups in a part of a repository, the oldest first. `reader` is the node that the user has named.
+/// The backups in a part of a repository, the oldest first. `reader` is the node that the user has
+/// named.
 pub(super) async fn list(
     api: &Api,
     key: &ListKey,
@@ -74,8 +76,8 @@ pub(super) async fn list(
     on_a_reader(api, key, reader, |node_id| nodes.ask(Some(node_id), &question)).await
 }
 
-/// Several stacks may share a repository. So a deployer reads only the part of one of its volumes, which may also be one
-/// that a service of its own declares, and that does not exist yet.
+/// Several stacks may share a repository. So a deployer reads only the part of one of its volumes,
+/// which may also be one that a service of its own declares, and that does not exist yet.
 async fn require_own_part(api: &Api, key: &ListKey) -> ApiResult<()> {
     if api.caller.is_admin() {
         return Ok(());
@@ -99,7 +101,8 @@ async fn require_own_part(api: &Api, key: &ListKey) -> ApiResult<()> {
     }
 }
 
-/// Lets one node after the other try to `read` the repository. If all fail, the error is that of the likeliest.
+/// Lets one node after the other try to `read` the repository. If all fail, the error is that of
+/// the likeliest.
 pub(super) async fn on_a_reader<T, F: Future<Output = Result<T, RpcError>>>(
     api: &Api,
     key: &ListKey,
@@ -133,7 +136,8 @@ pub(super) async fn on_a_reader<T, F: Future<Output = Result<T, RpcError>>>(
 
 /// Keeps the nodes to ask, the likeliest first: one that backs up to the repository has the folder.
 ///
-/// A reader gets the credentials. So another worker is asked only if none of those nodes and no manager has the programs.
+/// A reader gets the credentials. So another worker is asked only if none of those nodes and no
+/// manager has the programs.
 fn keep_readers(nodes: &mut Vec<Node>, key: &ListKey, volumes: &[Volume], own: Option<NodeId>) {
     let location = &key.repository.location;
     let uses = |volume: &&Volume| {
@@ -147,7 +151,8 @@ fn keep_readers(nodes: &mut Vec<Node>, key: &ListKey, volumes: &[Volume], own: O
     let needs_others = !nodes.iter().any(|node| is_trusted(node) && is_able(node));
     nodes.retain(|node| is_trusted(node) || (needs_others && is_able(node)));
     nodes.sort_by_cached_key(|node| {
-        // A node that reports no programs is of a version that does not list the instants of backups.
+        // A node that reports no programs is of a version that does not list the instants of
+        // backups.
         let is_old = node
             .description
             .as_ref()

@@ -1,6 +1,7 @@
 //! The histories of usage and of requests, and the disk of any node.
 //!
-//! A manager finds the nodes in its own copy of the store. A full disk may be the reason why there is no quorum.
+//! A manager finds the nodes in its own copy of the store. A full disk may be the reason why there
+//! is no quorum.
 
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, require_manager};
@@ -56,7 +57,8 @@ async fn history(api: Api, call: V1<UsageQuery>) -> ApiResult<UsageHistory> {
     Ok(UsageHistory { silent_nodes, ..merge(&question.query, answers) })
 }
 
-/// What the caller may have of `select`. Nodes know only labels, so the leader says which services are meant.
+/// What the caller may have of `select`. Nodes know only labels, so the leader says which services
+/// are meant.
 async fn confined(api: &Api, select: Select) -> ApiResult<Select> {
     if api.caller.access.sees(None) && !matches!(select, Select::Container(_)) {
         return Ok(select);
@@ -170,7 +172,8 @@ fn known_nodes(api: &Api) -> ApiResult<Vec<Node>> {
     Ok(nodes)
 }
 
-/// A node by id, name or unique prefix of an id. `None` is this node, which need not be in a cluster.
+/// A node by id, name or unique prefix of an id. `None` is this node, which need not be in a
+/// cluster.
 fn find(api: &Api, text: &str) -> ApiResult<Option<Node>> {
     if text == "self" {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! Getting data back from backups. The leader chooses: this only brings it the lists that it asks for.
+//! Getting data back from backups. The leader chooses: this only brings it the lists that it asks
+//! for.
 
 use super::cluster_volumes::{find, node_id, operation_id};
 use super::repositories;
@@ -36,7 +37,8 @@ const ROUNDS_MAX: usize = 4;
 const LISTS_AT_ONCE_MAX: usize = 4;
 const PATH_BYTES_MAX: usize = 4_096;
 
-/// All of these need the right to write, because the caller chooses the server that a secret's credentials go to.
+/// All of these need the right to write, because the caller chooses the server that a secret's
+/// credentials go to.
 pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&wire::RESTORE, Write.deployer(), restore),

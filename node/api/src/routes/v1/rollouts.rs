@@ -1,4 +1,5 @@
-//! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
+//! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of
+//! scheduled jobs.
 
 use super::shoal::write_refusal;
 use crate::body::{BodyPath, Dialect};
@@ -31,7 +32,8 @@ type NetworkNames = [(NetworkId, NetworkSpec)];
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        // A plan compares the caller's data with that of secrets, and runs the caller's templates on them.
+        // A plan compares the caller's data with that of secrets, and runs the caller's templates
+        // on them.
         v1(&PLAN, Write.deployer(), plan),
         v1(&wire::HISTORY, ReadSensitive.viewer(), history),
         v1(&wire::DIFF, ReadSensitive.viewer(), diff),

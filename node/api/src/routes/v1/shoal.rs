@@ -1,4 +1,5 @@
-//! The smaller routes of `/shoal/v1`: explanations, tokens, images between nodes, the mesh and usage.
+//! The smaller routes of `/shoal/v1`: explanations, tokens, images between nodes, the mesh and
+//! usage.
 
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
@@ -227,7 +228,8 @@ fn is_behind(view: &NodeNetworkView) -> bool {
     view.applied.is_some_and(|applied| applied < view.wanted)
 }
 
-/// Takes over what the nodes have applied since. The goal stays, or a busy cluster would never reach it.
+/// Takes over what the nodes have applied since. The goal stays, or a busy cluster would never
+/// reach it.
 fn catch_up(known: &mut [NodeNetworkView], later: &[NodeNetworkView]) {
     for view in known.iter_mut().filter(|view| is_behind(view)) {
         if let Some(now) = later.iter().find(|now| now.node_id == view.node_id) {

@@ -1,6 +1,7 @@
 //! The watch of a stack: all that a client shows during a deployment, in one answer.
 //!
-//! The client may be far away. So this manager, which is near the leader, asks the questions about each service.
+//! The client may be far away. So this manager, which is near the leader, asks the questions about
+//! each service.
 
 use super::shoal::{explanation_of, second_copy_of};
 use crate::caller::Permission::ReadSensitive;
@@ -64,7 +65,8 @@ async fn watch(State(api): State<Api>, Path(stack): Path<String>, uri: Uri) -> A
     Ok(v1_lines(&api, stream::iter([first]).chain(later).boxed()))
 }
 
-/// One item for each change. If the watch breaks, the stream falls silent, and the looks go by time.
+/// One item for each change. If the watch breaks, the stream falls silent, and the looks go by
+/// time.
 fn announcements(api: &Api, request: WatchRequest) -> ApiResult<BoxStream<'static, ()>> {
     Ok(cluster::watch(api, request)?.map(drop).chain(stream::pending()).boxed())
 }
@@ -87,7 +89,8 @@ struct Known {
 }
 
 impl Follower {
-    /// The line after `last`. `None` ends the stream; a client that wants more asks again, and gets the error then.
+    /// The line after `last`. `None` ends the stream; a client that wants more asks again, and gets
+    /// the error then.
     async fn next(&mut self, last: &StackUpdate) -> Option<StackUpdate> {
         if !is_under_way(&last.status) && !awaits_copy(last) {
             return None;
@@ -132,7 +135,8 @@ impl Follower {
     }
 }
 
-/// Asks what is due about one service. The answers only feed messages, so a question that fails does not end the watch.
+/// Asks what is due about one service. The answers only feed messages, so a question that fails
+/// does not end the watch.
 async fn learn(
     api: &Api,
     turns: &Semaphore,

@@ -1,4 +1,5 @@
-//! Stacks, and the progress of services. The leader decides everything: this only converts, and sends in pieces.
+//! Stacks, and the progress of services. The leader decides everything: this only converts, and
+//! sends in pieces.
 
 use super::binds;
 use super::rollouts::write_plan;

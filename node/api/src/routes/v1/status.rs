@@ -15,7 +15,8 @@ use shoal_wire::v1::status::{STATUS, Status, WATCH_STATUS};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The stream repeats the status at least this often, so that its counts follow and both ends notice a dead connection.
+/// The stream repeats the status at least this often, so that its counts follow and both ends
+/// notice a dead connection.
 const REPEAT_PERIOD: Duration = Duration::from_secs(10);
 /// The least time between two lines. Each costs a pass over all tasks.
 const SPACING: Duration = Duration::from_millis(200);

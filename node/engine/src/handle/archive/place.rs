@@ -49,8 +49,8 @@ impl RootedPath {
     }
 }
 
-/// The container's state, and its root if it runs. The engine learns of an end a little late, and by then the id of the
-/// first process may be that of a process on the host.
+/// The container's state, and its root if it runs. The engine learns of an end a little late, and
+/// by then the id of the first process may be that of a process on the host.
 pub(super) async fn current(
     env: &Env,
     entry: &Entry,
@@ -78,7 +78,8 @@ pub(super) async fn current(
     }
 }
 
-/// As in Docker, `/.` and `/` at the end of a path mean the directory itself, through a link if need be.
+/// As in Docker, `/.` and `/` at the end of a path mean the directory itself, through a link if
+/// need be.
 fn with_end(path: PathBuf, asked: &Path) -> PathBuf {
     let asked = asked.as_os_str().as_bytes();
     if asked.ends_with(b"/") || asked.ends_with(b"/.") { path.join(".") } else { path }

@@ -1,8 +1,9 @@
-//! The file tree of a container that is not running: its layers with its volumes and binds mounted on them.
+//! The file tree of a container that is not running: its layers with its volumes and binds mounted
+//! on them.
 //!
-//! A short-lived thread assembles the tree in a private mount namespace and returns a detached copy. The host never
-//! sees these mounts, and they end with the descriptor, even if the daemon is killed. Every mount point is resolved
-//! once, inside the root, and used by descriptor.
+//! A short-lived thread assembles the tree in a private mount namespace and returns a detached
+//! copy. The host never sees these mounts, and they end with the descriptor, even if the daemon is
+//! killed. Every mount point is resolved once, inside the root, and used by descriptor.
 
 use crate::config::mount::Submounts;
 use crate::container::start::check_source;
@@ -77,7 +78,8 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
         };
         sealed.extend(bind.source.is_none().then_some(tree));
     }
-    // Sealed last, since they take mount points. The next start would hide anything written to a tmpfs.
+    // Sealed last, since they take mount points. The next start would hide anything written to a
+    // tmpfs.
     for tree in sealed.iter().chain(info.config.host.read_only_rootfs.then_some(&overlay)) {
         set_read_only(tree, 0).map_err(failed)?;
     }
@@ -87,7 +89,8 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
     Ok(Root::from_fd(tree))
 }
 
-/// Enters a new namespace, covers `work` with a tmpfs for scratch directories, and mounts the layers in there.
+/// Enters a new namespace, covers `work` with a tmpfs for scratch directories, and mounts the
+/// layers in there.
 fn mount_layers(
     mut lower: Vec<PathBuf>,
     upper: &Path,
@@ -110,7 +113,8 @@ fn mount_layers(
         }
         Access::Read => {
             cover()?;
-            // Missing mount points go into a throwaway layer, which also gives `/` its owner and mode.
+            // Missing mount points go into a throwaway layer, which also gives `/` its owner and
+            // mode.
             let top = work.join("upper");
             let own = upper.metadata()?;
             std::os::unix::fs::chown(&top, Some(own.uid()), Some(own.gid()))?;

@@ -1,7 +1,7 @@
 //! A btrfs file system in a file, on a loop device that goes away with its last mount.
 //!
-//! All blocks of the file are allocated, and are never discarded: a write that failed on a full disk would cost the
-//! file system inside its last transactions.
+//! All blocks of the file are allocated, and are never discarded: a write that failed on a full
+//! disk would cost the file system inside its last transactions.
 
 use super::{programs, subvolume};
 use nix::errno::Errno;
@@ -21,9 +21,11 @@ const MIB: u64 = 1 << 20;
 /// btrfs keeps some of every file system for its own trees.
 const OVERHEAD_BYTES: u64 = 256 * MIB;
 const RESERVE_BYTES_MAX: u64 = 2048 * MIB;
-/// Growth that is not urgent leaves a tenth of the disk, or this, so that the node does not become short of disk by it.
+/// Growth that is not urgent leaves a tenth of the disk, or this, so that the node does not become
+/// short of disk by it.
 const AMPLE_BYTES_MAX: u64 = 20 << 30;
-/// An image that runs short grows by a quarter of its data's size at a time, up to this many times that size.
+/// An image that runs short grows by a quarter of its data's size at a time, up to this many times
+/// that size.
 const GROWN_FACTOR_MAX: u64 = 5;
 const GROWTH_BYTES_MIN: u64 = 64 * MIB;
 const BLOCK_BYTES: u32 = 4096;
@@ -167,8 +169,9 @@ fn resize(image: &Path, top: &Path, bytes: u64, leave: Leave) -> io::Result<()> 
     Ok(())
 }
 
-/// btrfs frees an extent only when all of it is overwritten, so a file under random writes takes twice its size. The
-/// last half is for the trees that describe so many small extents, and for the blocks that only snapshots still have.
+/// btrfs frees an extent only when all of it is overwritten, so a file under random writes takes
+/// twice its size. The last half is for the trees that describe so many small extents, and for the
+/// blocks that only snapshots still have.
 fn image_bytes(data_bytes: u64) -> u64 {
     ((data_bytes.saturating_mul(5) / 2).saturating_add(OVERHEAD_BYTES) / MIB) * MIB
 }
@@ -196,7 +199,8 @@ fn allocate(path: &Path, file: &File, bytes: u64, leave: Leave) -> io::Result<()
     file.sync_all()
 }
 
-/// Two devices on one image would destroy it. A device holds the open file, and with it the lock, until it is detached.
+/// Two devices on one image would destroy it. A device holds the open file, and with it the lock,
+/// until it is detached.
 fn attach(image: &Path) -> io::Result<Device> {
     let file = File::options().read(true).write(true).open(image)?;
     match file.try_lock() {
@@ -216,7 +220,8 @@ fn attach(image: &Path) -> io::Result<Device> {
     let config = Config {
         fd: file.as_raw_fd(),
         block_bytes: BLOCK_BYTES,
-        // Direct I/O keeps each page from being cached twice. The kernel leaves it out where it is impossible.
+        // Direct I/O keeps each page from being cached twice. The kernel leaves it out where it is
+        // impossible.
         status: Status { flags: AUTOCLEAR | DIRECT_IO, ..Status::default() },
         ..Config::default()
     };

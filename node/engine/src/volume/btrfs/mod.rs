@@ -1,6 +1,8 @@
-//! Volumes that have snapshots: subvolumes of btrfs. See docs/explanations/volumes.md. Everything here blocks.
+//! Volumes that have snapshots: subvolumes of btrfs. See docs/explanations/volumes.md. Everything
+//! here blocks.
 //!
-//! A *home* is the directory of a volume, of staged data or of a standby copy. It can be renamed at any time.
+//! A *home* is the directory of a volume, of staged data or of a standby copy. It can be renamed at
+//! any time.
 //!
 //! | in a home | on btrfs | elsewhere |
 //! |---|---|---|
@@ -32,7 +34,8 @@ const SNAPSHOTS: &str = "snapshots";
 const BACKUP_SNAPSHOTS: &str = "stills";
 const OUTGOING: &str = "outgoing";
 
-/// Whether this machine can have volumes with standby copies. It is cheap enough to be asked again and again.
+/// Whether this machine can have volumes with standby copies. It is cheap enough to be asked again
+/// and again.
 pub fn support(data_root: &Path) -> BtrfsSupport {
     if !programs::are_installed() {
         BtrfsSupport::NoPrograms
@@ -60,8 +63,8 @@ pub fn layout(home: &Path) -> Layout {
     if home.join(IMAGE).exists() || is_own() { Layout::Btrfs } else { Layout::Directory }
 }
 
-/// The file or directory whose size stands for a home: its image, its data, or one snapshot, since the others share most
-/// of their blocks with that.
+/// The file or directory whose size stands for a home: its image, its data, or one snapshot, since
+/// the others share most of their blocks with that.
 pub fn bulk_of(home: &Path) -> PathBuf {
     let snapshots = fs::read_dir(home.join(SNAPSHOTS)).into_iter().flatten().flatten();
     let own = [IMAGE, DATA].map(|name| home.join(name)).into_iter().find(|path| path.exists());
@@ -150,7 +153,8 @@ impl Store {
         Ok(Self { home: home.to_owned(), top, series: SNAPSHOTS })
     }
 
-    /// The same store with the snapshots that a move sends, which those of standby copies don't disturb.
+    /// The same store with the snapshots that a move sends, which those of standby copies don't
+    /// disturb.
     #[must_use]
     pub fn outgoing(self) -> Self {
         Self { series: OUTGOING, ..self }
@@ -202,7 +206,8 @@ impl Store {
         Room::at(&self.top).map_err(EngineError::disk("measure", &self.top))
     }
 
-    /// The part of the free space that writes which are under way are going to take. Zero if the kernel does not tell.
+    /// The part of the free space that writes which are under way are going to take. Zero if the
+    /// kernel does not tell.
     pub fn promised_bytes(&self) -> u64 {
         subvolume::promised_bytes(&self.top).unwrap_or(0)
     }
@@ -238,7 +243,8 @@ impl Store {
         taken().map_err(EngineError::disk("take a snapshot of", &data))
     }
 
-    /// Whether the data is still as in this snapshot of it, including all that was written before the call.
+    /// Whether the data is still as in this snapshot of it, including all that was written before
+    /// the call.
     ///
     /// # Errors
     /// When the disk fails.
@@ -249,7 +255,8 @@ impl Store {
             Ok(subvolume::changed_in(&data)? == subvolume::changed_in(&snapshot)?)
         };
         let is_same = || is_same().map_err(EngineError::disk("look for changes in", &data));
-        // A dirty page counts as a change only once it is written out. Without any, the sync writes nothing.
+        // A dirty page counts as a change only once it is written out. Without any, the sync writes
+        // nothing.
         Ok(is_same()? && self.sync().and_then(|()| is_same())?)
     }
 
@@ -271,7 +278,8 @@ impl Store {
         programs::send(&path, parent.as_deref()).map_err(EngineError::disk("send", &path))
     }
 
-    /// The command that reads what a [`Self::sender`] prints. Its input can harm nothing but the free space.
+    /// The command that reads what a [`Self::sender`] prints. Its input can harm nothing but the
+    /// free space.
     ///
     /// # Errors
     /// When the program is missing.
@@ -281,7 +289,8 @@ impl Store {
         command.map_err(EngineError::disk("receive into", &self.top))
     }
 
-    /// Checks that a [`Self::receiver`] has finished this snapshot, and makes it survive a power cut.
+    /// Checks that a [`Self::receiver`] has finished this snapshot, and makes it survive a power
+    /// cut.
     ///
     /// # Errors
     /// When it has not, or the disk fails.
@@ -294,8 +303,8 @@ impl Store {
         self.sync()
     }
 
-    /// Gives the empty directory `home` these snapshots, and a writable `_data` that starts as the first of them.
-    /// Nothing is copied, and either home can be removed without harm to the other.
+    /// Gives the empty directory `home` these snapshots, and a writable `_data` that starts as the
+    /// first of them. Nothing is copied, and either home can be removed without harm to the other.
     pub(crate) fn branch(&self, names: &[String], home: &Path) -> Result<()> {
         let failed = || EngineError::disk("create", home.to_owned());
         let newest = names.first().ok_or_else(|| failed()(io::ErrorKind::NotFound.into()))?;
@@ -320,7 +329,8 @@ impl Store {
         self.top.join(self.series).exists()
     }
 
-    /// Replaces the data of a staged volume by a writable snapshot of a received one. Nothing is copied.
+    /// Replaces the data of a staged volume by a writable snapshot of a received one. Nothing is
+    /// copied.
     ///
     /// # Errors
     /// When the disk fails. The store may be left without data, until this is repeated.
@@ -351,7 +361,8 @@ impl Store {
         synced.map_err(EngineError::disk("sync", &self.top))
     }
 
-    /// Frees the space of removed snapshots. After some seconds it returns, and the kernel goes on by itself.
+    /// Frees the space of removed snapshots. After some seconds it returns, and the kernel goes on
+    /// by itself.
     ///
     /// # Errors
     /// When the disk fails.
@@ -374,7 +385,8 @@ impl Store {
         self.top.join(self.series).join(snapshot)
     }
 
-    /// It is a subvolume, because `btrfs receive` finds a parent by its path from the subvolume that it sees as its mount.
+    /// It is a subvolume, because `btrfs receive` finds a parent by its path from the subvolume
+    /// that it sees as its mount.
     fn snapshot_dir(&self) -> io::Result<PathBuf> {
         let dir = self.top.join(self.series);
         if !dir.exists() {

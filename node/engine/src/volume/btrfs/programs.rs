@@ -16,8 +16,8 @@ const SYSTEM: [&str; 5] = ["/usr", "/lib", "/lib64", "/bin", "/sbin"];
 
 const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
-/// All but the last recreate files of any owner and kind. `SysAdmin` finds the parent snapshot and sets trusted
-/// attributes; the filter leaves it no other use.
+/// All but the last recreate files of any owner and kind. `SysAdmin` finds the parent snapshot and
+/// sets trusted attributes; the filter leaves it no other use.
 const CAPABILITIES: [Capability; 7] = [
     Capability::Chown,
     Capability::DacOverride,
@@ -43,11 +43,12 @@ pub(super) fn are_installed() -> bool {
 
 /// Makes a file system in `image`, without giving back any of its blocks.
 ///
-/// Data and metadata share their space. Otherwise a task that fills the volume once leaves none for metadata, and every
-/// write fails even after its files are gone.
+/// Data and metadata share their space. Otherwise a task that fills the volume once leaves none for
+/// metadata, and every write fails even after its files are gone.
 ///
-/// Blocks have 4 KiB on every machine. Before version 6.7 the program would take the size of a page of memory. With
-/// pages of 16 KiB, the image could then not take another node's clones, and no kernel with smaller pages would mount it.
+/// Blocks have 4 KiB on every machine. Before version 6.7 the program would take the size of a page
+/// of memory. With pages of 16 KiB, the image could then not take another node's clones, and no
+/// kernel with smaller pages would mount it.
 pub(super) fn format(image: &Path) -> io::Result<()> {
     let options = ["--quiet", "--nodiscard", "--mixed", "--metadata", "single", "--data", "single"];
     let blocks = ["--sectorsize", "4096", "--nodesize", "4096"];
@@ -68,7 +69,8 @@ pub(super) fn send(snapshot: &Path, parent: Option<&Path>) -> io::Result<Command
     Ok(send)
 }
 
-/// The program can write only in the subvolume `snapshots`, and can't change, rename or remove those that are `kept`.
+/// The program can write only in the subvolume `snapshots`, and can't change, rename or remove
+/// those that are `kept`.
 pub(super) fn receive(snapshots: &Path, kept: &[PathBuf]) -> io::Result<Command> {
     let sandbox = Sandbox::new()
         .root(root(snapshots, kept)?)
@@ -94,7 +96,8 @@ fn find(name: &str) -> io::Result<PathBuf> {
     found.ok_or_else(|| io::Error::other(format!("`{name}` is missing; install btrfs-progs")))
 }
 
-/// `btrfs receive --chroot` is not enough: it opens the source of a clone through a descriptor from outside.
+/// `btrfs receive --chroot` is not enough: it opens the source of a clone through a descriptor from
+/// outside.
 fn root(snapshots: &Path, kept: &[PathBuf]) -> io::Result<Root> {
     let names = kept.iter().map(|path| path.file_name().unwrap_or_default().to_owned());
     let store = Bind::new(snapshots.canonicalize()?, "/store");

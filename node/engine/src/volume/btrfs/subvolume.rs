@@ -127,7 +127,8 @@ pub(super) fn snapshot(source: &Path, target: &Path, access: Access) -> io::Resu
     unsafe { call(&parent, request_code_write!(MAGIC, 23, ARGUMENT_BYTES), &mut argument) }
 }
 
-/// The transaction that last changed the subvolume. A snapshot inherits it. Dirty pages do not count yet.
+/// The transaction that last changed the subvolume. A snapshot inherits it. Dirty pages do not
+/// count yet.
 pub(super) fn changed_in(path: &Path) -> io::Result<u64> {
     Ok(info(path)?.changed_in)
 }
@@ -166,8 +167,9 @@ pub(super) fn promised_bytes(path: &Path) -> io::Result<u64> {
     let counter = |name: &str| -> io::Result<u64> {
         fs::read_to_string(allocation.join(name))?.trim().parse().map_err(io::Error::other)
     };
-    // `bytes_reserved` is written and not committed, and `bytes_may_use` is still in the page cache. Where data and trees
-    // share their blocks, as in an image, the latter also has the trees' worst case, which is many times too much.
+    // `bytes_reserved` is written and not committed, and `bytes_may_use` is still in the page
+    // cache. Where data and trees share their blocks, as in an image, the latter also has the
+    // trees' worst case, which is many times too much.
     if allocation.join("mixed").exists() {
         return counter("mixed/bytes_reserved");
     }
@@ -176,8 +178,9 @@ pub(super) fn promised_bytes(path: &Path) -> io::Result<u64> {
 
 /// Frees the space of removed subvolumes, and waits for that for about six seconds at most.
 ///
-/// The kernel's thread for this sleeps for up to 30 s unless it is woken, and `syncfs` does not wake it. It also passes
-/// over a subvolume that is still open, as by a program that has just been killed. So it is woken until none is left.
+/// The kernel's thread for this sleeps for up to 30 s unless it is woken, and `syncfs` does not
+/// wake it. It also passes over a subvolume that is still open, as by a program that has just been
+/// killed. So it is woken until none is left.
 pub(super) fn reclaim(dir: &Path) -> io::Result<()> {
     let dir = open(dir)?;
     let mut pause = RECLAIM_PAUSE_MIN;

@@ -1,4 +1,5 @@
-//! Where the proxy may differ from both rivals. docs/reference/proxy.md has each name, with the reason.
+//! Where the proxy may differ from both rivals. docs/reference/proxy.md has each name, with the
+//! reason.
 
 use super::cases::{Case, Content, Framing, Protocol};
 use super::ends::NO_STATUS;
@@ -66,7 +67,8 @@ pub(super) const ACCEPTED: &[(&str, Rule)] = &[
             && found.ours.as_deref() == Some("close")
     }),
     ("Early answer", |case, found| {
-        // Whether a rival loses the answer depends on which packet comes first, and on a busy machine both often do.
+        // Whether a rival loses the answer depends on which packet comes first, and on a busy
+        // machine both often do.
         let is_lost = matches!(found.theirs.as_deref(), Some(NO_STATUS | "502"));
         case.is_early && is_lost && found.is_status(&case.status[..3])
     }),

@@ -46,7 +46,8 @@ fn read_body(wire: &mut Wire, head: &Message, end: &str, view: &mut View) -> Opt
     Some(())
 }
 
-/// Plays the task. `report` gets its view before the client can get an answer. `None` closes the connection.
+/// Plays the task. `report` gets its view before the client can get an answer. `None` closes the
+/// connection.
 pub(super) fn serve(
     case: &Case,
     head: &Message,

@@ -1,7 +1,7 @@
 //! Generated requests and answers go through Traefik, Caddy and the proxy.
 //!
-//! Where both rivals show the task or the client the same, the proxy has to show it too, unless `accepted` names the
-//! difference. `SEED` and `CASES` choose other cases.
+//! Where both rivals show the task or the client the same, the proxy has to show it too, unless
+//! `accepted` names the difference. `SEED` and `CASES` choose other cases.
 
 mod accepted;
 mod cases;
@@ -22,8 +22,9 @@ const CASES: u64 = 1200;
 /// A busy machine stops after [`TIME_MAX`], once it has done so many.
 const CASES_MIN: u64 = 400;
 const TIME_MAX: Duration = Duration::from_secs(20);
-/// The rivals have races of their own, so a difference counts only if it shows so often in a row. On a busy
-/// machine they lose some races more often than not. A difference that goes away ends the trials, so many cost nothing.
+/// The rivals have races of their own, so a difference counts only if it shows so often in a row.
+/// On a busy machine they lose some races more often than not. A difference that goes away ends the
+/// trials, so many cost nothing.
 const TRIALS: usize = 20;
 
 #[test]

@@ -1,5 +1,5 @@
-//! The real Traefik as the judge of the labels for request headers, CORS, compression, rate limits, HTTPS to the task and
-//! pages for errors.
+//! The real Traefik as the judge of the labels for request headers, CORS, compression, rate limits,
+//! HTTPS to the task and pages for errors.
 
 use super::{CASES_PER_ROUND, Traefik, describe, serve, translate};
 use crate::route_options::{ANN, fetch, secure_task};
@@ -74,7 +74,8 @@ fn answer(head: &Message, wire: &mut Wire) -> Option<()> {
     Some(())
 }
 
-/// What both must agree on. Each has its own words for a refusal, and the proxy lets a page read one.
+/// What both must agree on. Each has its own words for a refusal, and the proxy lets a page read
+/// one.
 fn facts(answer: &Message) -> Vec<String> {
     let mut facts = vec![answer.status().to_string()];
     if answer.get("task").is_some() {

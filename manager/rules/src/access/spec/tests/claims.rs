@@ -179,7 +179,8 @@ fn a_name_that_a_wildcard_serves_is_that_stacks() {
     for key in ["pay.example.com", "pay.example.com/login"] {
         fixture.refuses("another stack serves `pay.example.com` by a wildcard", routed(key));
     }
-    // The wildcard gets no request for the first three, and an admin has granted the last by its name.
+    // The wildcard gets no request for the first three, and an admin has granted the last by its
+    // name.
     for key in [
         "pr-7.preview.example.com",
         "*.preview.example.com",

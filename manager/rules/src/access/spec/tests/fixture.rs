@@ -29,7 +29,8 @@ pub(super) struct Fixture {
 }
 
 impl Fixture {
-    /// Each stack has a network `default` and a secret `key`. The bank has a service `db` with a volume `data`.
+    /// Each stack has a network `default` and a secret `key`. The bank has a service `db` with a
+    /// volume `data`.
     pub(super) fn new() -> Self {
         let grant = Grant {
             hosts: vec!["*.example.com".parse().unwrap(), "given.example.com".parse().unwrap()],

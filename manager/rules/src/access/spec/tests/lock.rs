@@ -15,7 +15,8 @@ fn stored(fixture: &Fixture) -> &Service {
     fixture.state.service_by_name("shop_web").unwrap()
 }
 
-/// Makes the shop's service privileged, and then takes that back. Returns a task of the first version.
+/// Makes the shop's service privileged, and then takes that back. Returns a task of the first
+/// version.
 fn take_privilege_back(fixture: &mut Fixture) -> Task {
     fixture.add_service(&web(|spec| spec.task.container.privileged = true));
     let task = testing::task_of(TaskId::from_bits(1), stored(fixture));
