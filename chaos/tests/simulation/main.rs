@@ -16,7 +16,10 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
 
 /// The seeds that CI runs, however long they take. A seed that has found a fault joins them.
-const SEEDS: &[u64] = &[1, 2];
+const SEEDS: &[u64] = &[
+    1, 2, // A node got its name back, and that barred a database from its data.
+    1000,
+];
 
 /// The seed that is run twice.
 const SEED_TWICE: u64 = 8;

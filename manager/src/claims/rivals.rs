@@ -3,7 +3,7 @@
 use super::description::NODE_HOSTNAME_BYTES_MAX;
 use shoal_model::spec::MountKind;
 use shoal_model::{Node, NodeDescription, NodeId, Service, Timestamp};
-use shoal_store::{State, key_holder, name_holder};
+use shoal_store::{State, check_properties, key_holder, name_holder};
 
 /// Takes out of a bounded description of `node` what belongs to other nodes, and says so in its
 /// `corrections`. `addr` is where the node's session comes from.
@@ -27,7 +27,9 @@ pub(crate) fn yield_to_rivals(
             id = other.id
         ))
     } else if has_substitute {
-        state.services().find(|service| relies_on(service, &substitute)).map(|service| {
+        let relying = state.services().find(|service| relies_on(service, &substitute));
+        let relying = relying.map(|service| &**service);
+        relying.or_else(|| cut_off_from_its_data(state, node, &description)).map(|service| {
             format!(
                 "its host name `{wanted}` is free now, but service `{}` depends on the present \
                  one: start its daemon with `--hostname {substitute}`, or change the service",
@@ -69,6 +71,24 @@ fn relies_on(service: &Service, name: &str) -> bool {
         || sources.any(|source| source.contains(".Node.Hostname"))
 }
 
+/// A service that has data on the node, or on the way there, and that could no longer run there if
+/// the node had this description. `node.hostname != NAME` holds for the substitute of that name.
+fn cut_off_from_its_data<'a>(
+    state: &'a State,
+    node: &Node,
+    description: &NodeDescription,
+) -> Option<&'a Service> {
+    let renamed = Node { description: Some(description.clone()), ..node.clone() };
+    let volumes = state.volumes_concerning(node.id).filter(|volume| {
+        let target = volume.status.operation.as_ref().map(|operation| operation.target);
+        volume.node_id == node.id || target == Some(node.id)
+    });
+    volumes.flat_map(|volume| state.volume_claimants(volume)).find_map(|(service, task)| {
+        let may_run_on = |node| check_properties(task, node).is_ok();
+        (may_run_on(node) && !may_run_on(&renamed)).then_some(service)
+    })
+}
+
 fn yield_keys(state: &State, node: &Node, description: &mut NodeDescription) {
     let Some(keys) = &mut description.wireguard else {
         return;
@@ -87,4 +107,41 @@ fn yield_keys(state: &State, node: &Node, description: &mut NodeDescription) {
         "it reports a WireGuard key of node `{other}`, so {consequence}: if one machine is a copy \
          of the other, make it leave and join again; otherwise remove the one that you don't trust"
     ));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::volume::SlotKey;
+    use shoal_model::{ServiceId, Task, TaskId, Volume, VolumeId, testing};
+    use shoal_store::Entity;
+
+    const NODE: NodeId = NodeId::from_bits(1);
+
+    #[test]
+    fn a_node_gets_no_name_that_would_bar_a_service_from_its_data() {
+        assert_eq!(next_name("node.hostname!=edge", NODE), substitute("edge", NODE));
+        assert_eq!(next_name("node.hostname!=edge", NodeId::from_bits(2)), "edge");
+        assert_eq!(next_name("node.hostname!=other", NODE), "edge");
+    }
+
+    /// The name of a node that has had a substitute for `edge`, now that this name is free.
+    fn next_name(constraint: &str, holder: NodeId) -> String {
+        let named = |hostname| NodeDescription { hostname, ..NodeDescription::default() };
+        let description = Some(named(substitute("edge", NODE)));
+        let node = Node { description, ..testing::ready_node(NODE) };
+        let mut spec = testing::mounting("db", &[("data", "/data")]);
+        spec.task.placement.constraints.push(constraint.to_owned());
+        let service = testing::service(ServiceId::from_bits(1), spec);
+        let task = Task { slot: 1, ..testing::task_of(TaskId::from_bits(1), &service) };
+        let mut volume = Volume::new(VolumeId::from_bits(1), "data".to_owned(), holder);
+        volume.bound_slots.insert(SlotKey { service_id: service.id, slot: 1 });
+        let state = State::unchecked(vec![
+            Entity::Node(node.clone().into()),
+            Entity::Service(service.into()),
+            Entity::Task(task.into()),
+            Entity::Volume(volume.into()),
+        ]);
+        yield_to_rivals(&state, &node, (named("edge".to_owned()), ""), Timestamp(0)).hostname
+    }
 }
