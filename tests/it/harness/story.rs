@@ -26,6 +26,8 @@ pub(crate) async fn play(test: &mut TestCluster, line: &str, variables: &[(&str,
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("it/{name}.sh"));
     let errors = test.dir().join("errors");
     let first = test.cluster().host("manager1").unwrap();
+    // Each host has a `/run` of its own, so none of them sees this folder.
+    let laptop = tempfile::Builder::new().prefix("shoal-laptop-").tempdir_in("/run").unwrap();
     let mut shell = tokio::process::Command::new("bash")
         .arg(script)
         .args(arguments.split_whitespace())
@@ -34,6 +36,7 @@ pub(crate) async fn play(test: &mut TestCluster, line: &str, variables: &[(&str,
         .env("DOCKER", docker_program())
         .env("HOSTS", first.dir.parent().unwrap())
         .env("NETNS", first.netns.parent().unwrap())
+        .env("LAPTOP", laptop.path())
         .envs(variables.iter().cloned())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -15,7 +15,13 @@ docker() { timeout 90 "$DOCKER" "$@" 8>&- 9<&-; }
 shoal() { timeout 90 "$SHOAL" --host "$DOCKER_HOST" "$@" 8>&- 9<&-; }
 # `host ACTION NAME` does something to a machine: see `act` in story.rs.
 host() { echo "$*" >&8; read -r init_pid <&9; }
-inside() { host find "$1"; "$SHOAL" playground enter --init-pid "$init_pid" -- "${@:2}" 8>&- 9<&-; }
+# `inside NAME COMMAND…` runs a command on a host, in the current folder unless that is on the laptop.
+inside() {
+    host find "$1"
+    env -C "${PWD/#$LAPTOP*//}" "$SHOAL" playground enter --init-pid "$init_pid" -- "${@:2}" 8>&- 9<&-
+}
+# `in_project NAME` makes a project's folder on the user's laptop, and goes there. No host can see it.
+in_project() { mkdir -p "$LAPTOP/$1"; cd "$LAPTOP/$1"; }
 # `seen_on NAME PATH` prints the path by which this machine sees that host's file, such as one on the host's own disk.
 seen_on() { host find "$1"; echo "/proc/$init_pid/root$2"; }
 # `while_off NAME COMMAND…` runs a command with the disk of a host that is off in the place of its data root.
