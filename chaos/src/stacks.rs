@@ -170,6 +170,7 @@ impl User {
             plan: false,
             release: Default::default(),
             build_log: None,
+            dialect: Default::default(),
         })
     }
 

@@ -50,6 +50,27 @@ pub struct Stack {
     /// Set if the stack is a preview. That is decided when the stack is created, and never changes.
     #[serde(default, with = "Setting::<9, 760>")]
     pub expiry: Option<Expiry>,
+    /// It can change from Swarm's to Compose's, and never back.
+    #[serde(default, with = "Setting::<10, 10>")]
+    pub dialect: Dialect,
+}
+
+/// What it means when a stack's file is silent. The conversion of the file turns that meaning into
+/// settings of the specs, and only those decide how a service runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Dialect {
+    /// What `docker stack deploy` does.
+    #[default]
+    Swarm,
+    /// What `docker compose up` does.
+    Compose,
+}
+
+/// What a client has to know of a stack before it converts the files. The stack need not exist.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct StackBasis {
+    /// The dialect of a file that names none.
+    pub dialect: Dialect,
 }
 
 /// When the leader removes a preview, together with the volumes that it has made.

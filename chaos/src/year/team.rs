@@ -89,6 +89,7 @@ impl Team {
             plan: false,
             release: Default::default(),
             build_log: Some(Redacted("the log of a build".to_owned())),
+            dialect: Default::default(),
         })
         .await;
         let ended = |state: &State| {

@@ -1,5 +1,6 @@
-//! From the merged files to a stack. The specs are those that `docker stack deploy` makes of the
-//! same file, so that either client can take over from the other without replacing a task.
+//! From the merged files to a stack. In Swarm's dialect, the specs are those that
+//! `docker stack deploy` makes of the same file, so that either client can take over from the other
+//! without replacing a task. Compose's dialect adds settings where the file is silent.
 
 use crate::aliases::{self, Aliases};
 use crate::error::{Error, Result};
@@ -14,6 +15,7 @@ use crate::stack::{
 use crate::{build, container, deploy, extensions, networks, placement, read, routes};
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
+use shoal_model::stack::Dialect;
 use shoal_model::volume::policy::SECRET_DEFAULT;
 use shoal_wire::docker::labels::HasSettings as _;
 use shoal_wire::docker::route::Route;
@@ -21,6 +23,7 @@ use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::ContainerSpec;
 use shoal_wire::docker::value::Base64;
 use shoal_wire::go::is_default;
+use shoal_wire::v1::stack::{self as wire, StackBasis};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SERVICES_MAX: usize = 1_000;
@@ -52,16 +55,31 @@ const NOT_READ_HERE: &str =
     "container_name links env_file label_file extends profiles expose attach develop";
 
 /// The stack `name`. Without `with_data`, the data of secrets and configs is not read, and is left
-/// out.
+/// out. `basis` is what the cluster says about the stack.
 ///
 /// # Errors
 /// All that is wrong with the files, each on a line that begins with `FILE:LINE`.
-pub fn convert(project: &Project<'_>, name: &str, with_data: bool) -> Result<Stack> {
-    project.report.verdict(stack(project, Namespace(name), with_data))
+pub fn convert(
+    project: &Project<'_>,
+    name: &str,
+    basis: &StackBasis,
+    with_data: bool,
+) -> Result<Stack> {
+    project.report.verdict(stack(project, Namespace(name), basis, with_data))
 }
 
-fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result<Stack> {
+fn stack(
+    project: &Project<'_>,
+    stack: Namespace<'_>,
+    basis: &StackBasis,
+    with_data: bool,
+) -> Result<Stack> {
     let mut top = top_level(&project.root)?;
+    let named = top.word(extensions::DIALECT, &[wire::Dialect::Compose, wire::Dialect::Swarm]);
+    let dialect = match named.unwrap_or(basis.dialect) {
+        wire::Dialect::Swarm => Dialect::Swarm,
+        wire::Dialect::Compose => Dialect::Compose,
+    };
     let written = top.entries("services");
     if let Some((_, node)) = written.get(SERVICES_MAX) {
         return Err(node.error(format!("a stack has at most {SERVICES_MAX} services")));
@@ -70,6 +88,7 @@ fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result
     let mut context = Context {
         project,
         stack,
+        dialect,
         with_data,
         aliases: aliases::of_services(&written),
         networks: Section::of("network", top.entries("networks"), |key, node| {
@@ -111,13 +130,22 @@ fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result
     secrets.extend(context.files(SecretKind::Config));
     let disabled = project.disabled.keys().map(|key| stack.service(key)).collect();
     let warnings = project.warnings();
-    Ok(Stack { name: stack.0.to_owned(), networks, secrets, services, disabled, warnings })
+    Ok(Stack {
+        name: stack.0.to_owned(),
+        dialect: context.dialect,
+        networks,
+        secrets,
+        services,
+        disabled,
+        warnings,
+    })
 }
 
 /// The objects that services refer to, by their keys in the file.
 struct Context<'a> {
     project: &'a Project<'a>,
     stack: Namespace<'a>,
+    dialect: Dialect,
     with_data: bool,
     aliases: Aliases<'a>,
     networks: Section<'a, Network>,

@@ -6,6 +6,9 @@
 
 use crate::node::Node;
 
+/// The only key of Shoal's at the top of a file.
+pub(crate) const DIALECT: &str = "x-dialect";
+
 /// The keys that begin with `x-` and are Shoal's, by the kind of object that has them.
 const EXTENSIONS: [(&str, &[&str]); 2] = [
     (
@@ -137,6 +140,9 @@ pub(crate) fn check_open_mappings(service: &Node) {
 
 /// Where the key belongs, if it is one of Shoal's or nearly so.
 fn misplaced(key: &str) -> Option<String> {
+    if is_close(key, DIALECT) {
+        return Some(format!("write `{DIALECT}` at the top level of the file"));
+    }
     let mut all =
         EXTENSIONS.iter().flat_map(|(owner, keys)| keys.iter().map(move |own| (*owner, *own)));
     let (owner, own) = all.find(|(_, own)| is_close(key, own))?;

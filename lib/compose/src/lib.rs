@@ -54,6 +54,7 @@ pub use stack::{
 };
 pub use standalone::standalone;
 
+use shoal_wire::v1::stack::StackBasis;
 use std::path::Path;
 
 /// What `shoal stack config` prints for `/compose.yaml`, without variables from the environment,
@@ -69,6 +70,8 @@ pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Resul
         read,
         check_link: &|_, _| Ok(()),
     };
-    load(&input)
-        .and_then(|project| convert(&project, "stack", true).and_then(|_| project.to_yaml()))
+    load(&input).and_then(|project| {
+        convert(&project, "stack", &StackBasis::of_new_stack(), true)
+            .and_then(|_| project.to_yaml())
+    })
 }

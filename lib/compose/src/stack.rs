@@ -1,6 +1,7 @@
 //! The parts of a stack. Specs are those of Docker's API, and name other objects by name.
 
 use shoal_model::secret::SecretKind;
+use shoal_model::stack::Dialect;
 use shoal_wire::docker::network::NetworkCreate;
 use shoal_wire::docker::secret::SecretSpec;
 use shoal_wire::docker::service::ServiceSpec;
@@ -16,6 +17,8 @@ pub const LABEL_IMAGE: &str = "com.docker.stack.image";
 #[derive(Debug, Clone, Default)]
 pub struct Stack {
     pub name: String,
+    /// The dialect in which the files were read.
+    pub dialect: Dialect,
     /// The networks that at least one service is attached to.
     pub networks: Vec<Network>,
     /// Secrets and configs.

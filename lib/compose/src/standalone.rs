@@ -4,6 +4,7 @@ use crate::convert::convert;
 use crate::error::Result;
 use crate::load::{Input, PROJECT_NAME, load};
 use crate::stack::Stack;
+use shoal_wire::v1::stack::StackBasis;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -17,7 +18,7 @@ const FILE_NAME: &str = "compose.yaml";
 /// # Errors
 /// As [`convert`]. A relative path is one, and so is any other file that the result would depend
 /// on.
-pub fn standalone(text: &str, name: &str) -> Result<(Stack, String)> {
+pub fn standalone(text: &str, name: &str, basis: &StackBasis) -> Result<(Stack, String)> {
     let read = |path: &Path| match path.to_str() {
         Some(FILE_NAME) => Ok(text.as_bytes().to_vec()),
         Some(".env") => Err(io::ErrorKind::NotFound.into()),
@@ -34,7 +35,7 @@ pub fn standalone(text: &str, name: &str) -> Result<(Stack, String)> {
         read: &read,
         check_link: &|_, _| Ok(()),
     })?;
-    Ok((convert(&project, name, true)?, project.to_yaml_without_secrets()))
+    Ok((convert(&project, name, basis, true)?, project.to_yaml_without_secrets()))
 }
 
 #[cfg(test)]
@@ -53,7 +54,7 @@ mod tests {
             ("security_opt: ['seccomp=/etc/passwd']", "no other file is read here"),
         ] {
             let text = format!("services: {{a: {{image: x, {service}}}}}");
-            let message = standalone(&text, "s").unwrap_err().to_string();
+            let message = standalone(&text, "s", &Default::default()).unwrap_err().to_string();
             assert!(
                 message.starts_with("compose.yaml:1") && message.contains(problem),
                 "{message}"
@@ -70,9 +71,9 @@ mod tests {
             let specs = stack.secrets.into_iter().map(|secret| secret.spec.unwrap());
             specs.map(|it| it.data.map(|data| String::from_utf8(data.0).unwrap())).collect()
         };
-        let (stack, file) = standalone(text, "s").unwrap();
+        let (stack, file) = standalone(text, "s", &Default::default()).unwrap();
         assert_eq!(data(stack), [Some("hush".into()), None, None, Some("a$b".into())]);
-        let (stack, again) = standalone(&file, "s").unwrap();
+        let (stack, again) = standalone(&file, "s", &Default::default()).unwrap();
         assert_eq!(data(stack), [None, None, None, Some("a$b".into())]);
         assert_eq!(again, file);
     }

@@ -5,7 +5,7 @@
 //! result is used only if it reads as the same tree again. So a mistake in the layout loses
 //! comments, and never changes a value.
 
-use crate::extensions::is_users_own;
+use crate::extensions::{DIALECT, is_users_own};
 use crate::load::{Project, imply_jobs};
 use crate::node::{Body, Files, Node, SourceFile};
 use crate::outline::is_remark;
@@ -95,7 +95,7 @@ fn unescape(node: &mut Node) {
 /// they are used.
 fn drop_own_keys(root: &mut Node) {
     if let Body::Map(top) = &mut root.body {
-        top.retain(|key, _| !key.starts_with("x-"));
+        top.retain(|key, _| key == DIALECT || !key.starts_with("x-"));
     }
 }
 
@@ -129,8 +129,12 @@ mod tests {
     use crate::standalone::standalone;
 
     fn stored(text: &str) -> String {
-        let (_, file) = standalone(text, "s").unwrap();
-        assert_eq!(standalone(&file, "s").unwrap().1, file, "storing it again changes it");
+        let (_, file) = standalone(text, "s", &Default::default()).unwrap();
+        assert_eq!(
+            standalone(&file, "s", &Default::default()).unwrap().1,
+            file,
+            "storing it again changes it"
+        );
         file
     }
 

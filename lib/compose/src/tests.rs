@@ -197,7 +197,7 @@ fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
     })
     .and_then(|project| {
         let result = match words[0] {
-            "deploy" => shown(&convert(&project, "s", true)?),
+            "deploy" => shown(&convert(&project, "s", &Default::default(), true)?),
             "stored" => project.to_yaml_without_secrets(),
             _ => project.to_yaml()?,
         };

@@ -138,6 +138,7 @@ impl Context {
             ControlRequest::ListLockedStacks(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListStacks(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetStack(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::GetStackBasis(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetStackVersion(it) => it.handle(call).await?.into_frames(),
             ControlRequest::StageStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::DeployStack(it) => it.handle(call).await?.into_frames(),

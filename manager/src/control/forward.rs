@@ -261,7 +261,7 @@ impl ControlApi {
     }
 }
 
-/// Whether the request only asks for refusals and warnings, or for a list of stacks or previews.
+/// Whether the request only asks for refusals and warnings, or about stacks and previews.
 /// During an upgrade the leader may not know it, and the user's command must work as ever. So until
 /// the cluster has the request's level, this manager answers from its own copy of the store.
 const fn is_guard(request: &ControlRequest) -> bool {
@@ -272,6 +272,7 @@ const fn is_guard(request: &ControlRequest) -> bool {
             | ControlRequest::ListHeldVolumes(_)
             | ControlRequest::ListPreviews(_)
             | ControlRequest::ListStacks(_)
+            | ControlRequest::GetStackBasis(_)
             | ControlRequest::PlanReplacement(_)
     )
 }

@@ -6,19 +6,20 @@ use crate::context::Context;
 use crate::loops::forecast::Forecast;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
-    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListLockedStacks,
-    ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack, StageStack,
+    AbortStack, DeployStack, GetProgress, GetStack, GetStackBasis, GetStackVersion,
+    ListLockedStacks, ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack,
+    StageStack,
 };
 use shoal_model::control::{
     Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView,
 };
 use shoal_model::object::StoreObject as _;
 use shoal_model::release::Release;
-use shoal_model::stack::{self, Item, Stack};
+use shoal_model::stack::{self, Item, Stack, StackBasis};
 use shoal_model::{DeploymentId, Service};
 use shoal_rules::deployment::order::Order;
 use shoal_rules::deployment::steps::Steps;
-use shoal_rules::deployment::{canary, restoration};
+use shoal_rules::deployment::{canary, dialect, restoration};
 use shoal_rules::judge::canary_health;
 use shoal_rules::requests::stack::{
     abort, all_items, check_name, committed, creations, earlier, find, last_good, numbered,
@@ -71,6 +72,12 @@ impl Handler for GetStack {
             canary: canary::view(stack),
             expiry: stack.expiry,
         })
+    }
+}
+
+impl Handler for GetStackBasis {
+    async fn handle(self, call: Call<'_>) -> Result<StackBasis, Failure> {
+        Ok(StackBasis { dialect: dialect::of_stack(call.state, &self.0) })
     }
 }
 
@@ -173,6 +180,7 @@ impl Handler for RollBackStack {
             plan,
             release: Release::default(),
             build_log: None,
+            dialect: stack.dialect,
         };
         let state = call.context.fresh_view().await?;
         let mut deployed = request.handle(Call { state: &state, ..call }).await?;

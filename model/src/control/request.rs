@@ -310,6 +310,9 @@ requests! {
         /// The end of the logs of the builds that have made the images.
         #[serde(default, with = "Added::<9, 302>")]
         build_log: Option<Redacted<String>>,
+        /// The dialect in which the file was read.
+        #[serde(default, with = "crate::codec::Setting::<10, 11>")]
+        dialect: crate::stack::Dialect,
     } -> Deployed;
     RollBackStack {
         name: String,
@@ -664,6 +667,8 @@ requests! {
     ListLockedStacks -> Vec<LockedStack>;
     /// The stacks that were deployed through the leader, by name.
     ListStacks -> Vec<StackSummary>;
+    /// What the next version of the stack with this name builds on.
+    GetStackBasis(String) -> crate::stack::StackBasis;
 }
 
 impl ControlRequest {
@@ -671,6 +676,10 @@ impl ControlRequest {
     pub fn feature_level(&self) -> u32 {
         if let Self::SetAcmeSettings(SetAcmeSettings(settings)) = self {
             return settings.feature_level();
+        }
+        let last_of_v0_2 = Row::ListStacks;
+        if self.row() > last_of_v0_2 {
+            return level::V0_3;
         }
         let last_of_baseline = Row::RemoveSilence;
         if self.row() > last_of_baseline { level::V0_2 } else { level::BASELINE }

@@ -17,7 +17,7 @@ use crate::codec;
 use crate::dns_name::RecordsView;
 use crate::entrance::{EntranceView, LeaveProgress};
 use crate::rpc::{ErrorCode, RpcError};
-use crate::stack::Item;
+use crate::stack::{Item, StackBasis};
 use crate::traefik::LabelRoute;
 use crate::volume::credentials::Credentials;
 use crate::volume::restore::RestoreAnswer;
@@ -108,6 +108,7 @@ pub enum ControlResponse {
     LockedStacks(Vec<LockedStack>),
     /// Part of a list of stacks.
     Stacks(Vec<StackSummary>),
+    StackBasis(Box<StackBasis>),
 }
 
 /// A value that answers a request.
@@ -236,6 +237,7 @@ response!(Attached(Box<Attachment>));
 response!(NodeLoss(Box<NodeLoss>));
 response!(Progress(Box<ServiceProgress>));
 response!(Stack(Box<StackView>));
+response!(StackBasis(Box<StackBasis>));
 response!(Deployed(Box<Deployed>));
 response!(Review(Box<Review>));
 response!(Entrance(Box<EntranceView>));

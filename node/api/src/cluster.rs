@@ -140,6 +140,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::ListLockedStacks(_)
             | Is::ListStacks(_)
             | Is::GetStack(_)
+            | Is::GetStackBasis(_)
             | Is::GetStackVersion(_)
             | Is::ListCertificates(_)
             | Is::GetIssuers(_)

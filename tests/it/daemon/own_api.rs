@@ -94,6 +94,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /stacks/{name}", "shop", "", ""),
         ("get /stacks/{name}/watch", "shop", "", ""),
         ("get /stacks/{name}/content", "shop", "?version=1", ""),
+        ("get /stacks/{name}/basis", "shop", "", ""),
         ("get /stacks/{name}/build-log", "shop", "?version=1", ""),
         ("post /stacks/{name}/rollback", "shop", "", r#"{"To":1}"#),
         ("get /volumes", "", "", ""),

@@ -47,6 +47,11 @@ pub const STATUS: Endpoint<StackStatus> = Endpoint::new(
     "/stacks/{name}",
     "Lists the kept versions of a stack, and tells how far the newest has come.",
 );
+pub const BASIS: Endpoint<StackBasis> = Endpoint::new(
+    Method::Get,
+    "/stacks/{name}/basis",
+    "Returns what a client has to know before it converts the files of a stack. The stack need not exist.",
+);
 pub const PREVIEWS: Endpoint<Vec<Preview>> = Endpoint::new(
     Method::Get,
     "/previews",
@@ -80,6 +85,10 @@ pub const FORGET: Endpoint = Endpoint::new(
 );
 
 words! {
+    /// What it means when a stack's file is silent: what `docker stack deploy` does, or what
+    /// `docker compose up` does.
+    pub enum Dialect { Swarm = "swarm", Compose = "compose" }
+
     /// What a service of `depends_on` has to reach before its dependant is released.
     pub enum DependencyCondition {
         Started = "service_started",
@@ -145,6 +154,14 @@ objects! {
         release: Release,
         /// The logs of the builds that have made the images. The last 32 KiB are kept.
         build_log: String,
+        /// The dialect in which the file was read. A stack never goes back to `swarm`.
+        dialect: Dialect,
+    }
+
+    /// What the next version of a stack builds on.
+    pub struct StackBasis {
+        /// The dialect of a file that names none.
+        dialect: Dialect,
     }
 
     /// Where a version came from. A text that is not known is empty. Events and alerts show all of
@@ -408,6 +425,13 @@ objects! {
         /// written.
         secrets: BTreeMap<String, Option<u64>>,
         configs: BTreeMap<String, Option<u64>>,
+    }
+}
+
+impl StackBasis {
+    /// That of a stack which does not exist yet, for a conversion that asks no cluster.
+    pub fn of_new_stack() -> Self {
+        Self { dialect: Dialect::Compose }
     }
 }
 

@@ -91,6 +91,7 @@ pub(super) fn frame(
         | Frame::NetworkCreated(_)
         | Frame::SecretFound(_)
         | Frame::StackItems(_)
+        | Frame::StackBasis(_)
         | Frame::BackupCredentials(_)
         | Frame::BuildPlans(_)
         | Frame::AccessPort(_) => frame,

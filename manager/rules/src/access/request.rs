@@ -73,6 +73,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         Is::GetStack(request) => stacks::look(sight, &request.0, Role::Viewer),
         // A version holds the file and the log of the builds.
         Is::GetStackVersion(request) => stacks::look(sight, &request.name, Role::Deployer),
+        Is::GetStackBasis(request) => stacks::open(sight, &request.0),
         Is::StageStack(request) => stacks::deploy(sight, &request.name, request.id),
         Is::DeployStack(request) => stacks::deploy(sight, &request.name, request.id),
         Is::RollBackStack(request) => stacks::deploy(sight, &request.name, request.id),

@@ -11,6 +11,7 @@
 
 pub mod binds;
 pub mod canary;
+pub mod dialect;
 pub mod order;
 pub mod passwords;
 pub mod restoration;

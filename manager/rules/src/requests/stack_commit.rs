@@ -2,7 +2,7 @@
 
 use crate::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
 use crate::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
-use crate::deployment::{binds, canary, passwords, reversal};
+use crate::deployment::{binds, canary, dialect, passwords, reversal};
 use crate::volumes::writers;
 use crate::{Failure, images, labels, preview, rollback, service};
 use shoal_model::cluster::Redacted;
@@ -118,6 +118,7 @@ pub fn next_stack(
         deployment: Deployment { author, ..deployment(state, steps, request) },
         due_restarts,
         expiry: preview::expiry_after(state, request, steps.now)?,
+        dialect: dialect::after(state, request)?,
     })
 }
 

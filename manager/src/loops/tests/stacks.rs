@@ -261,6 +261,7 @@ pub(super) fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions
         plan: false,
         release: Default::default(),
         build_log: None,
+        dialect: Default::default(),
     };
     let items = request.items.iter().collect();
     let now = world.wall();

@@ -99,9 +99,18 @@ fn stack_action(state: &State, draft: &Draft) -> StoreAction {
             };
             let stored = state.stack(id).map(|stack| stack.meta);
             let meta = stored.unwrap_or(meta);
-            let (earlier, deployment, due_restarts, expiry) = Default::default();
-            let stack =
-                Stack { id, meta, name, current, earlier, deployment, due_restarts, expiry };
+            let (earlier, deployment, due_restarts, expiry, dialect) = Default::default();
+            let stack = Stack {
+                id,
+                meta,
+                name,
+                current,
+                earlier,
+                deployment,
+                due_restarts,
+                expiry,
+                dialect,
+            };
             let write = if stored.is_some() { StoreAction::Update } else { StoreAction::Create };
             write(Object::Stack(Box::new(stack)))
         }

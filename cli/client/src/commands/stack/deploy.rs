@@ -14,12 +14,13 @@ use crate::wait::retry;
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
 use shoal_compose::{Condition, Service, Stack};
 use shoal_model::secret::SecretKind;
+use shoal_model::stack::Dialect;
 use shoal_model::traefik::label_key;
 use shoal_wire::docker::service as docker;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::{
-    CONTENT, ContentQuery, DEPLOY, Dependency, DependencyCondition, DeployOptions, DeployRequest,
-    Deployed, StackNetwork, StackSecret, StackService, StackVersion,
+    self as wire, CONTENT, ContentQuery, DEPLOY, Dependency, DependencyCondition, DeployOptions,
+    DeployRequest, Deployed, StackNetwork, StackSecret, StackService, StackVersion,
 };
 
 /// Without `name`, the stack has the name that Compose would give the project.
@@ -30,7 +31,7 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     let options =
         DeployOptions { canary: args.canary, expires_after_ms, ..watch::options(&args.wait)? };
     let is_chosen_here = name.is_none() || args.files.compose_file.is_empty();
-    let mut loaded = files::stack(&args.files, name)?;
+    let mut loaded = files::stack(client, &args.files, name).await?;
     let name = loaded.stack.name.clone();
     if is_chosen_here && !args.wait.quiet {
         eprintln!("Stack {name}, from {}", loaded.names.join(" and "));
@@ -240,7 +241,12 @@ fn refusal(error: CliError) -> CliError {
 }
 
 pub(super) fn request(stack: Stack, with_registry_auth: bool) -> Result<DeployRequest> {
-    let mut request = DeployRequest { disabled: stack.disabled, ..DeployRequest::default() };
+    let dialect = match stack.dialect {
+        Dialect::Swarm => wire::Dialect::Swarm,
+        Dialect::Compose => wire::Dialect::Compose,
+    };
+    let mut request =
+        DeployRequest { disabled: stack.disabled, dialect, ..DeployRequest::default() };
     for it in stack.networks {
         request.networks.push(StackNetwork { name: it.name, place: it.place, spec: it.spec });
     }

@@ -1,7 +1,7 @@
 //! Deploys a text that was edited in the dashboard. The page gets no use of this machine's files,
 //! variables or logins.
 
-use super::{deploy, images, objects, versions, watch};
+use super::{deploy, files, images, objects, versions, watch};
 use crate::args::stack::Resolve;
 use crate::client::Client;
 use crate::error::Result;
@@ -9,7 +9,8 @@ use serde::Deserialize;
 use shoal_compose::Stack;
 use shoal_wire::docker::service as docker;
 use shoal_wire::v1::stack::{
-    DEPLOY, DeployOptions, DeployRequest, Deployed, DeploymentState, Release, StackVersion,
+    DEPLOY, DeployOptions, DeployRequest, Deployed, DeploymentState, Release, StackBasis,
+    StackVersion,
 };
 use std::collections::BTreeSet;
 
@@ -28,7 +29,8 @@ pub(crate) struct Edit {
 pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Result<Deployed> {
     objects::check_name(name)?;
     let Edit { file, follows, options } = edit;
-    let (mut stack, file) = shoal_compose::standalone(&file, name)?;
+    let basis = files::basis(client, name).await?;
+    let (mut stack, file) = shoal_compose::standalone(&file, name, &basis)?;
     deploy::check_prune(&stack, &options)?;
     leave_out_unwritten(client, &mut stack).await?;
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
@@ -37,7 +39,7 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
         "" => Vec::new(),
         _ => watch::status(client, name).await.map(|status| status.versions).unwrap_or_default(),
     };
-    let known = stored_warnings(client, name, earlier.last()).await.unwrap_or_default();
+    let known = stored_warnings(client, name, &basis, earlier.last()).await.unwrap_or_default();
     let release = release_after(&earlier);
     // Whoever changes one line does not expect a newer image in every other service.
     let services = &mut stack.services;
@@ -67,10 +69,11 @@ fn release_after(earlier: &[StackVersion]) -> Release {
 async fn stored_warnings(
     client: &Client,
     name: &str,
+    basis: &StackBasis,
     stored: Option<&StackVersion>,
 ) -> Option<BTreeSet<String>> {
     let file = versions::content(client, name, stored?.version).await.ok()?.file;
-    let (stack, _) = shoal_compose::standalone(&file, name).ok()?;
+    let (stack, _) = shoal_compose::standalone(&file, name, basis).ok()?;
     Some(stack.warnings.iter().map(|it| without_place(it).to_owned()).collect())
 }
 

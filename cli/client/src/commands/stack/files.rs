@@ -3,10 +3,12 @@
 use super::discovery;
 use super::objects::{check_name, warn};
 use crate::args::stack::{ConfigArgs, FileFlags};
+use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::repository;
 use shoal_compose::{self as compose, FILE_BYTES_MAX, Input, PROJECT_NAME, Project, Stack};
+use shoal_wire::v1::stack::{BASIS, StackBasis};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -31,7 +33,11 @@ pub(super) struct Loaded {
 }
 
 /// Reads the files. Without `name`, the stack has the name that Compose would give the project.
-pub(super) fn stack(flags: &FileFlags, name: Option<String>) -> Result<Loaded> {
+pub(super) async fn stack(
+    client: &Client,
+    flags: &FileFlags,
+    name: Option<String>,
+) -> Result<Loaded> {
     let reader = Reader::default();
     let read = |path: &Path| reader.read(path);
     let mut input = input(flags, &read)?;
@@ -44,7 +50,8 @@ pub(super) fn stack(flags: &FileFlags, name: Option<String>) -> Result<Loaded> {
         ));
     }
     check_name(&name)?;
-    let stack = compose::convert(&project, &name, true);
+    let basis = basis(client, &name).await?;
+    let stack = compose::convert(&project, &name, &basis, true);
     project.warnings().iter().for_each(warn);
     let stack = stack?;
     let first = input.dir.join(files.first().cloned().unwrap_or_default());
@@ -61,6 +68,15 @@ pub(super) fn stack(flags: &FileFlags, name: Option<String>) -> Result<Loaded> {
     Ok(Loaded { stack, file, names, folder, foreign_files, private_files })
 }
 
+/// What the cluster says about the stack, which need not exist.
+pub(super) async fn basis(client: &Client, name: &str) -> Result<StackBasis> {
+    match client.v1(&BASIS, &[name]).send().await {
+        // A daemon before 0.3.0 lacks the route, and knows only Swarm's dialect.
+        Err(error) if error.is_not_found() => Ok(StackBasis::default()),
+        answer => answer,
+    }
+}
+
 pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
     let reader = Reader::default();
     let read = |path: &Path| reader.read(path);
@@ -68,7 +84,8 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
     let files = choose_files(&mut input)?;
     let mut input = Input { files: &files, interpolate: !args.skip_interpolation, ..input };
     let (project, _) = load_named(&mut input, None)?;
-    let converted = (!args.skip_interpolation).then(|| compose::convert(&project, UNNAMED, false));
+    let converted = (!args.skip_interpolation)
+        .then(|| compose::convert(&project, UNNAMED, &StackBasis::of_new_stack(), false));
     project.warnings().iter().for_each(warn);
     converted.transpose()?;
     print(&project.to_yaml()?)

@@ -209,6 +209,7 @@ fn stack_writes(stack: Stack) -> Vec<ControlRequest> {
         }
         .into(),
         ask::MayBuild(name()).into(),
+        ask::GetStackBasis(name()).into(),
         ask::PromoteStack(name()).into(),
         ask::AbortStack(name()).into(),
         ask::RemoveStack(name()).into(),

@@ -21,8 +21,9 @@ use axum::response::IntoResponse;
 use http::StatusCode;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{
-    AbortStack, DeployStack, GetProgress, GetStack, GetStackVersion, ListLockedStacks,
-    ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack, StageStack,
+    AbortStack, DeployStack, GetProgress, GetStack, GetStackBasis, GetStackVersion,
+    ListLockedStacks, ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack,
+    StageStack,
 };
 use shoal_model::control::{Deployed, PlannedChange, ServiceView};
 use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
@@ -45,6 +46,7 @@ pub(super) fn routes() -> Vec<Route> {
         // These two have the error texts of tasks, which may quote variables and commands.
         v1(&PROGRESS, ReadSensitive.viewer(), progress),
         v1(&wire::STATUS, ReadSensitive.viewer(), status),
+        v1(&wire::BASIS, ReadSensitive.deployer(), basis),
         v1(&wire::CONTENT, ReadSensitive.deployer(), content),
         // A build may print whatever it was given, such as a token in an argument.
         v1(&wire::BUILD_LOG, Write.deployer(), build_log),
@@ -81,6 +83,15 @@ async fn progress(api: Api, call: V1) -> ApiResult<Progress> {
 
 async fn status(api: Api, call: V1) -> ApiResult<wire::StackStatus> {
     Ok(stack_out::status(ask(&api, GetStack(call.name)).await?))
+}
+
+async fn basis(api: Api, call: V1) -> ApiResult<wire::StackBasis> {
+    let basis = ask(&api, GetStackBasis(call.name)).await?;
+    let dialect = match basis.dialect {
+        stack::Dialect::Swarm => wire::Dialect::Swarm,
+        stack::Dialect::Compose => wire::Dialect::Compose,
+    };
+    Ok(wire::StackBasis { dialect })
 }
 
 async fn content(api: Api, call: V1<wire::ContentQuery>) -> ApiResult<wire::StackContent> {
@@ -133,6 +144,10 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
     let follows = follows.transpose().map_err(|err| ApiError::field("Follows", err))?;
     let options = read_options(&body.options);
     let plan = body.options.plan;
+    let dialect = match body.dialect {
+        wire::Dialect::Swarm => stack::Dialect::Swarm,
+        wire::Dialect::Compose => stack::Dialect::Compose,
+    };
     let release = read_release(body.release.clone());
     let build_log = log_tail(&body.build_log, BUILD_LOG_BYTES_MAX);
     let build_log = (!build_log.is_empty()).then_some(Redacted(build_log));
@@ -163,6 +178,7 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         plan,
         release,
         build_log,
+        dialect,
     };
     let deployed = ask(&api, request).await?;
     reader.warnings.extend(binds::warnings(&api, &deployed.binds).await);

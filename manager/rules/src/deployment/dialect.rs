@@ -1,0 +1,34 @@
+//! Which [`Dialect`] a stack has. It changes only when a file says so, because the same file gives
+//! other specs in the other dialect.
+
+use crate::Failure;
+use shoal_model::control::request::DeployStack;
+use shoal_model::level;
+use shoal_model::stack::Dialect;
+use shoal_store::State;
+
+/// The dialect of a file for this stack that names none. A stack that has services and no versions
+/// was deployed by Docker's client.
+pub fn of_stack(state: &State, name: &str) -> Dialect {
+    if let Some(stack) = state.stack_by_name(name) {
+        return stack.dialect;
+    }
+    let is_new = state.live_services().all(|service| service.stack() != Some(name));
+    if is_new && state.feature_level() >= level::V0_3 { Dialect::Compose } else { Dialect::Swarm }
+}
+
+/// The dialect of the stack once the version counts.
+///
+/// # Errors
+/// The version would take the stack back to Swarm's dialect.
+pub(crate) fn after(state: &State, request: &DeployStack) -> Result<Dialect, Failure> {
+    let before = state.stack_by_name(&request.name).map(|stack| stack.dialect);
+    if before == Some(Dialect::Compose) && request.dialect == Dialect::Swarm {
+        return Err(Failure::precondition(format!(
+            "stack `{}` has the dialect `compose`, and in the dialect `swarm` its services could \
+             start without their data: remove `x-dialect` from the file, or upgrade this client",
+            request.name
+        )));
+    }
+    Ok(request.dialect)
+}
