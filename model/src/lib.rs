@@ -20,6 +20,7 @@
 //!   zone, so every manager computes the same times.
 //! * `route` holds routes, and `route_options` those of their options that change requests or
 //!   responses.
+//! * `lifecycle` says whether containers live as under Swarm or as under Compose.
 //! * `route_defaults` says how a service is updated where its spec is silent.
 //! * `entrance` holds the ingress nodes that are in service, which DNS records and floating
 //!   addresses follow.
@@ -79,6 +80,7 @@ pub mod indexed_map;
 pub mod ingress;
 pub mod ingress_check;
 pub mod level;
+pub mod lifecycle;
 mod meta;
 pub mod mount;
 pub mod netstate;

@@ -285,6 +285,10 @@ pub struct NetEndpoint {
     /// Whether the endpoint is out of rotation only because the managers can't reach its node.
     /// Other nodes may still reach it, so it takes connections if nothing else of its service does.
     pub last_resort: bool,
+    /// The task runs and is not ready, but the name of its service leads to it while there is no
+    /// better one. Routes and published ports never do.
+    #[serde(default, with = "Added::<10, 105>")]
+    pub answers_unready: bool,
     /// The host name that a task answers to in its networks, at most 64 bytes; empty if it has
     /// none.
     pub hostname: String,

@@ -205,6 +205,7 @@ impl Redact for ServiceSpec {
             auto_rebalance: self.auto_rebalance,
             rebalance_after_ms: self.rebalance_after_ms,
             job: self.job,
+            may_be_job: self.may_be_job,
             schedule: self.schedule,
             autoscale: self.autoscale,
             follow_image_s: self.follow_image_s,
@@ -338,6 +339,7 @@ impl Redact for TaskSpec {
                 .log_driver
                 .map(|driver| LogDriver { name: driver.name, ..Default::default() }),
             force_update: self.force_update,
+            lifecycle: self.lifecycle,
             networks: self.networks,
             node_network: self.node_network,
             local_networks: self.local_networks,
@@ -591,6 +593,7 @@ impl Redact for MemberView {
             status: status.to_owned(),
             waits_for: self.waits_for,
             depends_on: self.depends_on,
+            became_job: self.became_job,
             progress: self.progress.map(Redact::redacted),
             standing: self.standing.map(standing),
         }

@@ -2,6 +2,7 @@
 
 use crate::automation::Automation;
 use crate::history::{self, History, Rollout, SpecVersion};
+use crate::lifecycle::Lifecycle;
 use crate::network::ServiceVip;
 use crate::probe::ProbeKind;
 use crate::route_defaults::{self, Defaults, Rules};
@@ -209,6 +210,12 @@ impl Service {
         self.defaults.apply_to(&self.spec)
     }
 
+    /// Whether a task is ready only once the ports of the service's routes take connections.
+    pub fn awaits_route_ports(&self) -> bool {
+        self.has_route_defaults()
+            || (self.spec.task.lifecycle == Lifecycle::Compose && self.spec.job.is_none())
+    }
+
     /// The settings of an update, with the defaults filled in.
     pub fn update_config(&self) -> UpdateConfig {
         if self.has_route_defaults() {
@@ -247,7 +254,7 @@ impl Service {
         (self.defaults.is_routed(&self.spec) && self.spec.job.is_none()).then(|| Rules {
             order: if starts_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst },
             failure_action: config.failure_action,
-            awaits_ports: self.has_route_defaults(),
+            awaits_ports: self.awaits_route_ports(),
             drain_timeout_ms: millis(true),
             drain_timeout_alone_ms: millis(false),
         })

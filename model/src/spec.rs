@@ -64,6 +64,10 @@ pub struct ServiceSpec {
     /// enough and no worse.
     #[serde(default, with = "crate::codec::Setting::<9, 261>")]
     pub promote_after_ms: Option<u64>,
+    /// The service becomes a job if its program exits with 0 during its stack's first deployment of
+    /// it.
+    #[serde(default, with = "crate::codec::Setting::<10, 100>")]
+    pub may_be_job: bool,
     /// The leader chooses the replicas of [`Self::mode`].
     pub autoscale: Option<crate::autoscale::Autoscale>,
     /// The seconds between two looks at the tag of the image. A new digest starts an update.
@@ -137,6 +141,8 @@ pub struct TaskSpec {
     pub log_driver: Option<LogDriver>,
     /// Raised by `--force`: a new number replaces every task, which for a job means a new run.
     pub force_update: u64,
+    #[serde(default, with = "crate::codec::Setting::<10, 101>")]
+    pub lifecycle: crate::lifecycle::Lifecycle,
     /// Networks across hosts that its container is in; empty: the node's default bridge.
     pub networks: Vec<NetworkAttachment>,
     /// A network of its node, in place of [`Self::networks`].

@@ -1,9 +1,10 @@
 //! Tasks: one unit of a service, bound to one node.
 
 use crate::codec::{Added, Setting};
+use crate::lifecycle::{AnonymousVolume, Lifecycle, TaskTerms, slot_hostname};
 use crate::network::Endpoint;
 use crate::one_off::OneOff;
-use crate::spec::{OnPartition, PortConfig, PublishMode};
+use crate::spec::{NodeNetwork, OnPartition, PortConfig, PublishMode};
 use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -286,6 +287,10 @@ pub struct TaskStatus {
     /// Its container runs, and only its [`Task::route_ports`] keep it from being ready.
     #[serde(default, with = "Added::<9, 223>")]
     pub awaits_port: bool,
+    /// The anonymous volumes of its newest container. Only a task with [`Lifecycle::Compose`]
+    /// reports them.
+    #[serde(default, with = "Added::<10, 102>")]
+    pub anonymous_volumes: Vec<AnonymousVolume>,
 }
 
 /// Maximum length of [`TaskStatus::nested_volumes`].
@@ -389,6 +394,8 @@ pub struct Task {
     /// which are sorted. Unless an update watches the task, one of them is enough.
     #[serde(default, with = "Added::<9, 224>")]
     pub route_ports: Vec<u16>,
+    #[serde(default, with = "Added::<10, 103>")]
+    pub terms: TaskTerms,
     /// The [number of the service's version](crate::history::SpecVersion::number) that the task was
     /// made from. It is 0 if the task was made below feature level 9.
     #[serde(default, with = "Added::<9, 283>")]
@@ -411,6 +418,19 @@ impl Task {
             _ if self.one_off.is_some() => format!("{}.run", self.service_name),
             (0, Some(node_id)) => format!("{}.{node_id}", self.service_name),
             (slot, _) => format!("{}.{slot}", self.service_name),
+        }
+    }
+
+    /// The host name of its containers. If it is empty, each container gets the engine's default.
+    pub fn hostname(&self) -> String {
+        let own = &self.spec.container.hostname;
+        let is_of_slot = own.is_empty()
+            && self.spec.lifecycle == Lifecycle::Compose
+            && self.spec.node_network != Some(NodeNetwork::Host);
+        match (self.slot, self.node_id) {
+            _ if !is_of_slot => own.clone(),
+            (0, Some(node_id)) => slot_hostname(&self.service_name, &node_id.to_string()),
+            (slot, _) => slot_hostname(&self.service_name, &slot.to_string()),
         }
     }
 

@@ -139,6 +139,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         routed: false,
         one_off: None,
         route_ports: Vec::new(),
+        terms: Default::default(),
         version: 0,
         stack: service.stack.clone(),
     }

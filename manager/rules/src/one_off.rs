@@ -11,6 +11,7 @@ use super::task::{longest_fence_timeout, orphan};
 use super::{Failure, IdSource, Moment, Pass, expansion, rollback, validate};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::CreateOneOff;
+use shoal_model::lifecycle::{Lifecycle, TaskTerms};
 use shoal_model::one_off::{OneOff, OneOffSpec, VolumeAccess};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::spec::{
@@ -62,6 +63,7 @@ pub fn creation(
         ports: Vec::new(),
         routed: false,
         route_ports: Vec::new(),
+        terms: TaskTerms::default(),
         monitor_ns: None,
         of_job: false,
         one_off: Some(OneOff {
@@ -138,6 +140,7 @@ fn without_duties(mut spec: TaskSpec) -> TaskSpec {
     spec.local_networks.iter_mut().for_each(|network| network.aliases.clear());
     // Other containers find a task by its host name.
     spec.container.hostname.clear();
+    spec.lifecycle = Lifecycle::Swarm;
     spec.container.healthcheck =
         Some(Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() });
     spec.readiness = None;

@@ -1,6 +1,7 @@
 //! The bounds of a task's status.
 
 use shoal_model::error::printable_bytes;
+use shoal_model::lifecycle::{ANONYMOUS_VOLUMES_MAX, AnonymousVolume, Lifecycle};
 use shoal_model::spec::PortConfig;
 use shoal_model::task::{
     ContainerStatus, EXITS_KEPT_MAX, ExitRecord, NESTED_VOLUMES_MAX, NestedVolume,
@@ -16,7 +17,7 @@ const CLOCK_LEAD_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// addresses.
 const EXTRA_PORTS_MAX: usize = 64;
 
-const NESTED_PATH_BYTES_MAX: usize = 256;
+const VOLUME_PATH_BYTES_MAX: usize = 256;
 const ANONYMOUS_NAME_DIGITS: usize = 64;
 
 /// The status without its bad parts. `None`: it is in a state that only managers set.
@@ -35,6 +36,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         pulled_bytes,
         nested_volumes,
         awaits_port,
+        anonymous_volumes,
     } = reported;
     let time = |at: Timestamp| at.min(now.plus(CLOCK_LEAD_MAX)).max(Timestamp(0));
     let text = |text: &str| printable_bytes(text, STATUS_TEXT_BYTES_MAX);
@@ -65,18 +67,34 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         nested_volumes: (nested_volumes.into_iter().take(NESTED_VOLUMES_MAX))
             .filter_map(|reported| nested_volume(reported, task))
             .collect(),
+        anonymous_volumes: (anonymous_volumes.into_iter().take(ANONYMOUS_VOLUMES_MAX))
+            .filter_map(|reported| anonymous_volume(reported, task))
+            .collect(),
     })
 }
 
 /// `None` if the name is not that of an anonymous volume, or the path is in no named volume of the
 /// task.
 fn nested_volume(NestedVolume { target, name }: NestedVolume, task: &Task) -> Option<NestedVolume> {
-    let target = printable_bytes(&target, NESTED_PATH_BYTES_MAX);
-    let is_anonymous =
-        name.len() == ANONYMOUS_NAME_DIGITS && name.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let target = printable_bytes(&target, VOLUME_PATH_BYTES_MAX);
     let climbs = target.split('/').any(|part| part == "..");
-    (is_anonymous && !climbs && task.spec.volume_around(&target).is_some())
+    (is_anonymous(&name) && !climbs && task.spec.volume_around(&target).is_some())
         .then_some(NestedVolume { target, name })
+}
+
+/// `None` if the name is not that of an anonymous volume, or the task's slot keeps none.
+fn anonymous_volume(reported: AnonymousVolume, task: &Task) -> Option<AnonymousVolume> {
+    let AnonymousVolume { target, name, has_data } = reported;
+    let target = printable_bytes(&target, VOLUME_PATH_BYTES_MAX);
+    (is_anonymous(&name) && task.spec.lifecycle == Lifecycle::Compose).then_some(AnonymousVolume {
+        target,
+        name,
+        has_data,
+    })
+}
+
+fn is_anonymous(name: &str) -> bool {
+    name.len() == ANONYMOUS_NAME_DIGITS && name.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
 /// A node reports only the numbers of a port.

@@ -79,6 +79,7 @@ fn same_for_node(before: &Task, after: &Task) -> bool {
         && before.volumes == after.volumes
         && before.ports == after.ports
         && before.route_ports == after.route_ports
+        && before.terms == after.terms
         && before.monitor_ns == after.monitor_ns
         && before.on_partition == after.on_partition
         && before.status.state.is_terminal() == after.status.state.is_terminal()

@@ -179,6 +179,7 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
         endpoints: task.endpoints.clone(),
         in_rotation: is_stable && in_rotation(state, task),
         last_resort: is_stable && served_at_last_report(task) && is_lost(state, node_id),
+        answers_unready: false,
         hostname: hostname(state, task, node_id).unwrap_or_default().to_owned(),
         version: task.version,
     })
@@ -211,6 +212,7 @@ fn attachment(state: &State, attachment: &Attachment) -> NetEndpoint {
         endpoints: attachment.endpoints.clone(),
         in_rotation: !is_lost(state, attachment.node_id),
         last_resort: state.node(attachment.node_id).is_some() && is_lost(state, attachment.node_id),
+        answers_unready: false,
         hostname: String::new(),
         version: 0,
     }

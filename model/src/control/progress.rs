@@ -160,6 +160,9 @@ pub struct MemberView {
     /// The names of all services in its `depends_on`.
     #[serde(default, with = "Added::<9, 850>")]
     pub depends_on: Vec<String>,
+    /// The service is new, and has become a job because its program has exited with 0.
+    #[serde(default, with = "Added::<10, 104>")]
+    pub became_job: bool,
 }
 
 /// The answer to a deployment or a rollback, or to its plan.

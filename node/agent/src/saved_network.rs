@@ -130,6 +130,7 @@ mod tests {
             endpoints: Vec::new(),
             in_rotation: true,
             last_resort: false,
+            answers_unready: false,
             version: 0,
             hostname: String::new(),
         })

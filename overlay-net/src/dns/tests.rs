@@ -92,6 +92,7 @@ fn state(text: &str) -> NetState {
                     endpoints: vec![end(&state, network_id, ipv4, &[])],
                     in_rotation: !rest.contains(&"out"),
                     last_resort: false,
+                    answers_unready: false,
                     version: 0,
                     hostname: rest.iter().filter_map(|word| word.strip_prefix("host=")).collect(),
                 };
@@ -106,6 +107,7 @@ fn state(text: &str) -> NetState {
                     endpoints: vec![end(&state, network_id(network), ipv4, aliases)],
                     in_rotation: true,
                     last_resort: false,
+                    answers_unready: false,
                     version: 0,
                     hostname: String::new(),
                 };

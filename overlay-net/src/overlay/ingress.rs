@@ -159,6 +159,7 @@ mod tests {
             endpoints: vec![Endpoint { network_id, ipv4, ipv6: None, aliases: Vec::new() }],
             in_rotation,
             last_resort: false,
+            answers_unready: false,
             version: 0,
             hostname: String::new(),
         })

@@ -93,6 +93,7 @@ fn task(number: u8, service: u8, node: u8, in_rotation: bool) -> NetRecord {
         endpoints: vec![endpoint(1, number)],
         in_rotation,
         last_resort: false,
+        answers_unready: false,
         version: 0,
         hostname: String::new(),
     })

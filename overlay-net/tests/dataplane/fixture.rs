@@ -498,6 +498,7 @@ pub(crate) fn task(id: u8, of: &NetService, host: u8, endpoints: &[Endpoint]) ->
         endpoints: endpoints.to_vec(),
         in_rotation: true,
         last_resort: false,
+        answers_unready: false,
         version: 0,
         hostname: String::new(),
     }

@@ -299,6 +299,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
             }],
             in_rotation: true,
             last_resort: false,
+            answers_unready: false,
             version: 0,
             hostname: String::new(),
         };

@@ -189,6 +189,7 @@ fn records_of(host: &Host) -> [NetRecord; 3] {
             endpoints: vec![Endpoint { network_id: NETWORK, ipv4, ipv6: None, aliases: vec![] }],
             in_rotation: true,
             last_resort: false,
+            answers_unready: false,
             version: 0,
             hostname: String::new(),
         }),

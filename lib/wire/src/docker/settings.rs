@@ -28,6 +28,8 @@ words! {
     pub enum OnPartition { Keep = "keep", Stop = "stop" }
     /// Whether the leader levels a service's tasks without being asked.
     pub enum Rebalance { Off = "off", Auto = "auto" }
+    /// Whether containers live as Swarm's tasks do, or as Compose's containers do.
+    pub enum Lifecycle { Swarm = "swarm", Compose = "compose" }
     /// Whether failing requests take a release back.
     pub enum Judge { On = "on", Off = "off" }
     /// What happens when a run of a job is due before the last one has ended.
@@ -54,6 +56,10 @@ objects! {
         /// An update that makes no progress for this long has failed; zero: no deadline.
         update_deadline_ms: Option<u64>,
         judge: Judge,
+        lifecycle: Lifecycle,
+        /// The service becomes a job if its program exits with 0 during its stack's first
+        /// deployment of it.
+        may_be_job: bool,
         /// A canary is promoted after this time, if it has had enough requests and fails no more
         /// than the stable version.
         promote_after_ms: Option<u64>,
@@ -174,6 +180,8 @@ impl ServiceSettings {
         to.optional("shoal.rebalance-after", &mut self.rebalance_after_ms, MILLISECONDS)?;
         to.optional("shoal.update-deadline", &mut self.update_deadline_ms, MILLISECONDS_OR_ZERO)?;
         to.plain("shoal.judge", &mut self.judge, Form::plain("on or off"))?;
+        to.plain("shoal.lifecycle", &mut self.lifecycle, Form::plain("compose or swarm"))?;
+        to.plain("shoal.may-be-job", &mut self.may_be_job, Form::plain("true or false"))?;
         to.optional("shoal.promote-after", &mut self.promote_after_ms, MILLISECONDS)?;
         to.optional("shoal.drain-timeout", &mut self.drain_timeout_ms, MILLISECONDS_OR_ZERO)?;
         to.optional("shoal.sticky", &mut self.sticky_seconds, SECONDS)?;

@@ -414,6 +414,8 @@ objects! {
         standing: Option<ServiceStanding>,
         /// The names of all services in its `depends_on`.
         depends_on: Vec<String>,
+        /// The service is new, and has become a job because its program has exited with 0.
+        became_job: bool,
     }
 
     /// What a version declares.

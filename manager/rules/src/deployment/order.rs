@@ -128,6 +128,7 @@ impl<'a> Order<'a> {
             waits_for: self.awaited(stack, index),
             progress: self.progress(index).cloned(),
             standing: standing::of(state, stack, member, now),
+            became_job: false,
             depends_on: self.dependencies(index).map(|it| it.service.clone()).collect(),
         });
         views.collect()

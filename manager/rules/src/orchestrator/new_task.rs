@@ -122,6 +122,7 @@ impl<'a> TaskFactory<'a> {
             routed: !service.spec.routes.is_empty(),
             one_off: None,
             route_ports: self.route_ports.clone(),
+            terms: Default::default(),
             version: service.version_of_new_tasks(),
             stack: service.stack.clone(),
         }

@@ -201,6 +201,7 @@ fn view() -> NetworkView {
         endpoints: vec![place(last)],
         in_rotation: true,
         last_resort: false,
+        answers_unready: false,
         version: 0,
         hostname: String::new(),
     };

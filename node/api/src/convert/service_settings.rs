@@ -38,6 +38,8 @@ pub(super) fn read(
     spec.rebalance_after_ms = settings.rebalance_after_ms;
     spec.update_deadline_ms = settings.update_deadline_ms;
     spec.ignores_requests = settings.judge == wire::Judge::Off;
+    spec.task.lifecycle = settings.lifecycle.mirror();
+    spec.may_be_job = settings.may_be_job;
     spec.promote_after_ms = settings.promote_after_ms;
     spec.drain_timeout_ms = settings.drain_timeout_ms;
     spec.endpoint.sticky_s = settings.sticky_seconds;
@@ -72,6 +74,8 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         rebalance_after_ms: spec.rebalance_after_ms,
         update_deadline_ms: spec.update_deadline_ms,
         judge: if spec.ignores_requests { wire::Judge::Off } else { wire::Judge::On },
+        lifecycle: spec.task.lifecycle.mirror(),
+        may_be_job: spec.may_be_job,
         promote_after_ms: spec.promote_after_ms,
         drain_timeout_ms: spec.drain_timeout_ms,
         sticky_seconds: spec.endpoint.sticky_s,

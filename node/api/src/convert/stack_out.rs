@@ -129,6 +129,7 @@ fn service(view: MemberView) -> wire::ServiceStatus {
         status: view.status,
         waits_for: view.waits_for,
         depends_on: view.depends_on,
+        became_job: view.became_job,
         progress: view.progress.map(progress),
         standing: view.standing.map(standing),
     }

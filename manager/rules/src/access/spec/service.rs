@@ -49,6 +49,7 @@ impl<'a> Check<'a> {
             rebalance_after_ms: _,
             has_rollback: _,
             update_deadline_ms: _,
+            may_be_job: _,
             ignores_requests: _,
             promote_after_ms: _,
             drain_timeout_ms: _,
@@ -99,6 +100,8 @@ impl<'a> Check<'a> {
                 Placement { constraints: _, spread: _, max_replicas_per_node: _, platforms: _ },
             restart: RestartPolicy { condition: _, delay_ns: _, max_attempts: _, window_ns: _ },
             force_update: _,
+            // A slot's host name begins with its service's name, and displaces no other name.
+            lifecycle: _,
         } = task;
         self.container(container, service);
         self.task_networks(task);
