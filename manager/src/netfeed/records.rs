@@ -1,6 +1,7 @@
 //! Pure conversion of stored objects into records for nodes.
 
 use super::ingress;
+use shoal_model::lifecycle::Lifecycle;
 use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
     NetRecord, NetRouted, NetService, STACK_LABEL,
@@ -179,15 +180,25 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
         endpoints: task.endpoints.clone(),
         in_rotation: is_stable && in_rotation(state, task),
         last_resort: is_stable && served_at_last_report(task) && is_lost(state, node_id),
-        answers_unready: false,
-        hostname: hostname(state, task, node_id).unwrap_or_default().to_owned(),
+        answers_unready: is_stable && answers_unready(task) && !is_lost(state, node_id),
+        hostname: hostname(state, task, node_id).unwrap_or_default(),
         version: task.version,
     })
 }
 
+/// Under Compose a name leads to a container whatever its health, and two programs may need each
+/// other to become healthy. A readiness probe is the user's own word on who gets connections.
+fn answers_unready(task: &Task) -> bool {
+    task.spec.lifecycle == Lifecycle::Compose
+        && task.spec.readiness.is_none()
+        && task.desired == TaskState::Running
+        && !task.status.ready
+        && task.status.container.as_ref().is_some_and(|container| container.pid != 0)
+}
+
 /// The task's host name, if other containers are to find it by that name.
-fn hostname<'t>(state: &State, task: &'t Task, node_id: NodeId) -> Option<&'t str> {
-    let name = task.spec.container.hostname.as_str();
+fn hostname(state: &State, task: &Task, node_id: NodeId) -> Option<String> {
+    let name = task.hostname();
     // A replacement may need its peers to become ready, so the name must stop pointing at the lost
     // node at once.
     let is_replaced = task.desired > TaskState::Running && is_lost(state, node_id);

@@ -590,7 +590,7 @@ fn config(task: &Task, deadline: Option<u64>) -> Result<ContainerConfig, Runtime
     let listed = |list: &Vec<String>| (!list.is_empty()).then(|| list.clone());
     Ok(ContainerConfig {
         image: spec.image.clone(),
-        hostname: spec.hostname.clone(),
+        hostname: task.hostname(),
         user: spec.user.clone(),
         tty: spec.tty,
         open_stdin: spec.open_stdin,
@@ -608,6 +608,7 @@ fn config(task: &Task, deadline: Option<u64>) -> Result<ContainerConfig, Runtime
             .stop_grace_period_ns
             .map(|ns| i64::try_from(ns.div_ceil(NANOSECONDS_PER_SECOND)).unwrap_or(i64::MAX)),
         endpoints: task.endpoints.clone(),
+        own_names: crate::own_names::of(task),
         host: host(task, spec)?,
         fencing: deadline.map(|deadline_boottime_ns| Fencing { deadline_boottime_ns }),
         ..ContainerConfig::default()

@@ -56,6 +56,7 @@ mod managers;
 mod nested_volumes;
 mod netfeed;
 pub mod network;
+mod own_names;
 mod presence;
 mod probes;
 pub mod repair;

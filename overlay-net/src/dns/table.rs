@@ -175,7 +175,7 @@ impl DnsTable {
         if known != DnsService::default() {
             self.services.insert(service.id, known);
         }
-        let rotation = outlook.rotation(service.on_partition, members.iter().copied());
+        let rotation = outlook.behind_name(service.on_partition, members.iter().copied());
         let rotation: BTreeSet<_> = rotation.iter().map(|member| member.id).collect();
         for attachment in &service.networks {
             let network_id = attachment.network_id;

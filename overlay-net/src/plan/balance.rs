@@ -51,7 +51,8 @@ pub(super) fn add_services(input: &PlanInput<'_>, sets: &mut Sets, chains: &mut 
     for service in input.state.services.values() {
         let all = members.get(&service.id).unwrap_or(&none);
         let rotation = input.outlook.rotation(service.on_partition, all.iter().copied());
-        add_vips(input.state, service, &rotation, sets, chains);
+        let named = input.outlook.behind_name(service.on_partition, all.iter().copied());
+        add_vips(input.state, service, &named, sets, chains);
         for port in ingress_ports(service).filter(|port| !is_taken(input, port)) {
             let chain = format!("pub-{}-{}-{}", service.id, port.protocol.as_str(), port.published);
             add_port(input, service, port, &rotation, (&chain, sets, chains));

@@ -67,7 +67,7 @@ impl FlowTargets {
         let members = super::balance::members(input.state);
         for service in input.state.services.values() {
             let all = members.get(&service.id).into_iter().flatten().copied();
-            for member in input.outlook.rotation(service.on_partition, all) {
+            for member in input.outlook.behind_name(service.on_partition, all) {
                 for endpoint in &member.endpoints {
                     flow_targets.rotation.insert(IpAddr::V4(endpoint.ipv4));
                     flow_targets.rotation.extend(endpoint.ipv6.map(IpAddr::V6));

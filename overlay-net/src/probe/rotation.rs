@@ -31,13 +31,12 @@ impl Outlook<'_> {
         on_partition: OnPartition,
         members: impl IntoIterator<Item = &'m NetEndpoint>,
     ) -> Vec<&'m NetEndpoint> {
-        let confirmed = |member: &NetEndpoint| {
-            self.leased || on_partition == OnPartition::Keep || member.node_id == self.node_id
-        };
         let mut rotation: Vec<_> =
             members.into_iter().filter(|member| member.in_rotation || member.last_resort).collect();
         let has_listed = rotation.iter().any(|member| member.in_rotation);
-        rotation.retain(|member| member.in_rotation == has_listed && confirmed(member));
+        rotation.retain(|member| {
+            member.in_rotation == has_listed && self.confirms(on_partition, member)
+        });
         let mut may_go = rotation.len() / 2;
         rotation.retain(|member| {
             let goes = may_go > 0
@@ -47,5 +46,25 @@ impl Outlook<'_> {
             !goes
         });
         rotation
+    }
+
+    /// Those of `members` that the name of their service leads to: the [rotation](Self::rotation),
+    /// or while that is empty, the tasks that answer although they are not ready.
+    pub fn behind_name<'m>(
+        &self,
+        on_partition: OnPartition,
+        members: impl Iterator<Item = &'m NetEndpoint> + Clone,
+    ) -> Vec<&'m NetEndpoint> {
+        let rotation = self.rotation(on_partition, members.clone());
+        if !rotation.is_empty() {
+            return rotation;
+        }
+        members
+            .filter(|member| member.answers_unready && self.confirms(on_partition, member))
+            .collect()
+    }
+
+    fn confirms(&self, on_partition: OnPartition, member: &NetEndpoint) -> bool {
+        self.leased || on_partition == OnPartition::Keep || member.node_id == self.node_id
     }
 }

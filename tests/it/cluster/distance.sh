@@ -86,7 +86,7 @@ begin_visits() {
     (exec 8>&- 9<&-; while kill -0 $$ && sleep 0.5; do visit || echo failed; done >>out/route 2>&1) &
     disown
 }
-has_answers() { grep -qx '[0-9a-f]\{12\}' "out/$1"; }
+has_answers() { grep -qx 'shop-web-[0-9]' "out/$1"; }
 
 logged() { cat "$HOSTS"/*/daemon.log | grep "$@" || test $? = 1; }
 upsets() { logged -E 'leadership changed|node is down|session ended|manager is unreachable'; }

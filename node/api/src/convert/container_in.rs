@@ -46,6 +46,7 @@ pub(crate) fn container_config(
         stop_timeout_s: body.stop_timeout,
         network_disabled: body.network_disabled,
         endpoints: Vec::new(),
+        own_names: Vec::new(),
         networks,
         off_default_bridge: false,
         off_none: false,

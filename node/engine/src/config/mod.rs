@@ -468,6 +468,9 @@ pub struct ContainerConfig {
     /// The container's addresses in networks of the cluster, given out by the managers, for tasks.
     /// With any, the container is in these networks and not on the default bridge.
     pub endpoints: Vec<Endpoint>,
+    /// Further names for those addresses in its own /etc/hosts. No request of the API can set them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub own_names: Vec<(std::net::IpAddr, String)>,
     /// The networks that it names. [`Self::network_requests`] adds the one that its mode implies.
     pub networks: Vec<NetworkRequest>,
     /// Mode `bridge` implies nothing: the container has left that network, or it is among

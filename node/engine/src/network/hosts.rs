@@ -40,6 +40,10 @@ impl Wiring<'_> {
             lines.extend(addresses.iter().map(|address| format!("{address}\t{name}")));
         }
         lines.extend(self.host_lines(lease));
+        // These come last, because the first line with an address gives its canonical name.
+        lines.extend(
+            self.config.own_names.iter().map(|(address, name)| format!("{address}\t{name}")),
+        );
         Ok(etc_files::changed_hosts(&text, &[], &lines))
     }
 

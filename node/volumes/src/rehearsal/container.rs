@@ -37,6 +37,7 @@ pub(super) fn task(
         command,
         args: Vec::new(),
         mounts: mounts.collect(),
+        hostname: order.task.hostname(),
         tty: false,
         open_stdin: false,
         healthcheck: Some(Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() }),
