@@ -46,7 +46,7 @@ pub(crate) fn after_change(
 
 /// The ports at which a task of the service must take connections to be ready, sorted.
 pub fn route_ports(state: &State, service: &Service) -> Vec<u16> {
-    if !service.has_route_defaults() {
+    if !service.awaits_route_ports() {
         return Vec::new();
     }
     let ports = state.routes_of(service.id).filter_map(|route| route.spec.task_port());

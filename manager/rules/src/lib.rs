@@ -94,6 +94,7 @@ pub mod requests;
 pub mod rollback;
 pub mod secret;
 pub mod service;
+mod slow_start;
 pub mod task;
 pub mod task_files;
 pub mod validate;

@@ -1,6 +1,7 @@
 //! An agent with a fake runtime and a scripted manager, in paused time.
 
 mod feed;
+mod lifecycle;
 mod route_ports;
 mod search;
 mod standstill;

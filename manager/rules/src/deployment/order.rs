@@ -4,7 +4,7 @@
 use super::standing;
 use super::steps::is_one_off;
 use crate::crashes::Crashes;
-use crate::{Moment, progress};
+use crate::{Moment, progress, slow_start};
 use shoal_model::control::{MemberView, Phase, ServiceProgress};
 use shoal_model::spec::FailureAction;
 use shoal_model::stack::{
@@ -40,6 +40,7 @@ impl<'a> Order<'a> {
             let mut progress = progress::of(state, service, now);
             if progress.phase == Phase::Converging
                 && let Some(why) = overdue(state, stack, service, now)
+                    .or_else(|| slow_start::overdue(state, stack, service, now))
             {
                 progress.phase = Phase::Failed(why);
             }

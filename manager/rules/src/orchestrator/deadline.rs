@@ -4,12 +4,10 @@ use super::inputs::{Inputs, is_wanted};
 use super::places::{is_current, is_live, is_serving};
 use super::ports;
 use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
+use crate::slow_start::{DEADLINE_DEFAULT, start_period};
 use shoal_model::service::UpdateStatus;
 use shoal_model::{Task, TaskState};
 use std::time::Duration;
-
-/// The deadline of a service that sets none.
-const DEFAULT: Duration = Duration::from_secs(600);
 
 /// The time that is left without further progress. `None`: the update has no deadline.
 pub(super) fn left(
@@ -66,8 +64,8 @@ fn limit(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
     let placed = progress.steps.iter().flat_map(|step| progress.placed(step));
     let stopping = placed.filter(|task| !is_wanted(task));
     let stop_ns = stopping.filter_map(|task| task.spec.container.stop_grace_period_ns).max();
-    let granted = Duration::from_nanos(stop_ns.unwrap_or(0)) + ports::start_period(spec);
-    Some(DEFAULT + granted)
+    let granted = Duration::from_nanos(stop_ns.unwrap_or(0)) + start_period(spec);
+    Some(DEADLINE_DEFAULT + granted)
 }
 
 /// A new task that the default deadline must not stop. It may be a database that replays its log or

@@ -3,7 +3,9 @@
 use super::inputs::{Inputs, ReplicaKey};
 use crate::defaults::route_ports;
 use crate::expansion::container_of;
+use crate::slow_start;
 use shoal_model::command::{Object, StoreAction};
+use shoal_model::lifecycle::TaskTerms;
 use shoal_model::spec::RestartCondition;
 use shoal_model::{Meta, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 use std::sync::Arc;
@@ -13,6 +15,7 @@ pub(crate) struct TaskFactory<'a> {
     inputs: &'a Inputs<'a>,
     spec: Arc<TaskSpec>,
     route_ports: Vec<u16>,
+    terms: TaskTerms,
 }
 
 impl<'a> TaskFactory<'a> {
@@ -25,6 +28,11 @@ impl<'a> TaskFactory<'a> {
             inputs,
             spec: Arc::new(spec),
             route_ports: route_ports(inputs.state, inputs.service),
+            terms: TaskTerms {
+                start_grace: slow_start::grace(inputs.state, inputs.service),
+                inherits_from: None,
+                may_complete: false,
+            },
         }
     }
 
@@ -122,7 +130,7 @@ impl<'a> TaskFactory<'a> {
             routed: !service.spec.routes.is_empty(),
             one_off: None,
             route_ports: self.route_ports.clone(),
-            terms: Default::default(),
+            terms: self.terms,
             version: service.version_of_new_tasks(),
             stack: service.stack.clone(),
         }

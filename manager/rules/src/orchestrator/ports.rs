@@ -4,6 +4,7 @@
 use super::places::is_live;
 use crate::Moment;
 use crate::defaults::route_ports;
+use crate::slow_start::{self, start_period};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::{Service, ServiceSpec, Task, TaskState, TaskStatus};
 use shoal_store::State;
@@ -28,18 +29,12 @@ pub(super) fn corrections(state: &State, service: &Service) -> Vec<StoreAction> 
     corrected.map(|task| StoreAction::Update(Object::Task(Box::new(task)))).collect()
 }
 
-/// The time that the spec grants to a start, by its health check or its liveness probe.
-pub(super) fn start_period(spec: &ServiceSpec) -> Duration {
-    let health_ns = spec.task.container.healthcheck.as_ref().map(|check| check.start_period_ns);
-    let liveness_ms = spec.task.liveness.as_ref().map(|probe| probe.start_period_ms);
-    let longest = health_ns.map(Duration::from_nanos).max(liveness_ms.map(Duration::from_millis));
-    longest.unwrap_or_default()
-}
-
 /// For how long a task may wait for its port. `None`: for ever.
 pub(super) fn deadline(spec: &ServiceSpec) -> Option<Duration> {
     match spec.update_deadline_ms {
         Some(ms) => (ms > 0).then(|| Duration::from_millis(ms)),
+        // Its first start may set up a database, and no old task serves in its place.
+        None if spec.task.writes_data() => Some(slow_start::DEADLINE_DEFAULT + start_period(spec)),
         None => Some(DEADLINE_DEFAULT + start_period(spec)),
     }
 }

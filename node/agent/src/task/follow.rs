@@ -4,10 +4,11 @@ use super::{Driver, Held, HeldState};
 use crate::probes::Probes;
 use crate::route_ports::RoutePorts;
 use crate::runtime::{ContainerChange, Exit, Health, Running, RuntimeError};
+use shoal_model::lifecycle::StartGrace;
 use shoal_model::{ContainerId, Task, TaskSpec, TaskState, TaskStatus};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 impl Driver {
@@ -25,6 +26,7 @@ impl Driver {
         let current = Box::new(move || assignment.borrow().task.route_ports.clone());
         let ports = RoutePorts { current, needs_all: self.is_monitored(&task) };
         self.probes = Some(Probes::start(&self.shared.runtime, &task.spec, id, was_ready, ports));
+        self.starting_since = (!was_ready).then(Instant::now);
         self.status.container = Some(running.status(id));
         self.status.ports.clone_from(&running.ports);
         self.status.nested_volumes.clone_from(&running.nested_volumes);
@@ -36,6 +38,7 @@ impl Driver {
     /// Sets the task's readiness from its readiness probe or its health check, and from the ports
     /// of its routes.
     fn judge_readiness(&mut self, spec: &TaskSpec, health: Health, was_ready: bool) {
+        self.starting_since.take_if(|_| health == Health::Healthy);
         let conclusion = self.probes.as_ref().map(Probes::conclusion).unwrap_or_default();
         let unready = conclusion.why_unready(spec, health, was_ready);
         self.status.awaits_port = unready.is_none() && conclusion.closed_port.is_some();
@@ -70,9 +73,21 @@ impl Driver {
             .is_some_and(|window| self.served_since.is_none_or(|since| since.elapsed() < window))
     }
 
+    /// How much longer the running container may fail its health check.
+    fn grace_left(&self, task: &Task) -> Duration {
+        match (task.terms.start_grace, self.starting_since) {
+            (StartGrace::None, _) | (_, None) => Duration::ZERO,
+            (StartGrace::Milliseconds(ms), Some(since)) => {
+                Duration::from_millis(ms).saturating_sub(since.elapsed())
+            }
+            (StartGrace::Unlimited, Some(_)) => Duration::MAX,
+        }
+    }
+
     /// Waits for the running container's end, a change of its health, a probe's conclusion, a new
     /// assignment.
     pub(super) async fn follow(&mut self, task: &Task) -> Result<bool, RuntimeError> {
+        let grace_left = self.grace_left(task);
         let (Some(Held { id, state: HeldState::Running { running, .. } }), Some(probes)) =
             (&mut self.held, &mut self.probes)
         else {
@@ -80,10 +95,12 @@ impl Driver {
         };
         let id = *id;
         let shared = Arc::clone(&self.shared);
+        let is_unhealthy = running.health == Health::Unhealthy;
+        let is_spared = is_unhealthy && !grace_left.is_zero();
         // The liveness probe decides, or else the health check.
         let dead = match task.spec.liveness {
             Some(_) => probes.conclusion().dead.map(|why| format!("liveness probe failed: {why}")),
-            None => (running.health == Health::Unhealthy).then(|| "unhealthy".to_owned()),
+            None => (is_unhealthy && !is_spared).then(|| "unhealthy".to_owned()),
         };
         if let Some(reason) = dead {
             return self.give_up(task, id, reason).await;
@@ -92,6 +109,7 @@ impl Driver {
         let change = tokio::select! {
             change = shared.leased(task, id, shared.runtime.changed(id, known)) => change?,
             () = probes.changed() => ContainerChange::Health(known),
+            () = sleep(grace_left), if is_spared => return Ok(true),
             changed = self.assignment.changed() => return Ok(changed.is_ok()),
         };
         match change {

@@ -141,6 +141,9 @@ pub(crate) struct Driver {
     held: Option<Held>,
     /// The probes of the running container.
     probes: Option<Probes>,
+    /// Since when this daemon has waited for the running container to be healthy for the first
+    /// time.
+    starting_since: Option<Instant>,
     /// The task's earlier containers, oldest first, which are kept for their logs. There are at
     /// most `EXITS_KEPT_MAX`.
     previous: VecDeque<ContainerId>,
@@ -183,6 +186,7 @@ impl Driver {
             may_be_fenced,
             held: None,
             probes: None,
+            starting_since: None,
             previous,
             made,
             failures: 0,

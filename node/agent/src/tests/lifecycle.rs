@@ -1,0 +1,20 @@
+//! The terms that the leader gives a task that lives as under Compose.
+
+use super::{Fixture, ID, task};
+use shoal_model::lifecycle::{StartGrace, TaskTerms};
+use shoal_model::{Task, TaskState};
+use std::time::Duration;
+use tokio::time::Instant;
+
+#[tokio::test(start_paused = true)]
+async fn a_container_that_was_never_healthy_is_stopped_only_after_its_grace() {
+    let mut fixture = Fixture::new().await;
+    *fixture.runtime.sick.lock() = true;
+    let began = Instant::now();
+    let terms = TaskTerms { start_grace: StartGrace::Milliseconds(50_000), ..TaskTerms::default() };
+    let mut manager = fixture.session(vec![Task { terms, monitor_ns: Some(0), ..task() }]).await;
+    manager.until_state(ID, TaskState::Running).await;
+    manager.until("unhealthy", |all| all[&ID].err == "not ready: unhealthy").await;
+    manager.until_state(ID, TaskState::Failed).await;
+    assert!(began.elapsed() >= Duration::from_secs(50));
+}
