@@ -75,6 +75,7 @@ pub mod guards;
 pub mod identities;
 mod ids;
 pub mod images;
+mod implied_job;
 pub mod ingress_ports;
 pub mod judge;
 pub mod labels;

@@ -380,7 +380,7 @@ impl Entry {
                     Stage::Skipped(format!("not deployed: it depends on {}", on.service))
                 }
                 None if obstacles.iter().any(|(_, never)| !never) => continue,
-                None if steps.spares(service) => Stage::Converged,
+                None if steps.spares(&self.state, service) => Stage::Converged,
                 None => match self.release(steps, order, later, index) {
                     Ok(()) => Stage::Released,
                     Err(NotTaken::Refused(why)) => Stage::Skipped(clipped(why)),

@@ -103,6 +103,12 @@ impl Reconciler for Orchestrator {
                 let before = before.as_ref().and_then(Entity::as_node);
                 self.node_changed(before.map(|node| &**node), Some(node), state);
             }
+            // A service can turn out to be a job only while its stack is being deployed.
+            (Some(Entity::Stack(old)), Some(Entity::Stack(new)))
+                if old.current.state != new.current.state =>
+            {
+                self.dirty.extend(new.deployment.members.iter().filter_map(|member| member.id));
+            }
             (Some(Entity::Node(node)), None) => self.node_changed(Some(node), None, state),
             _ => {}
         }

@@ -4,7 +4,7 @@
 use super::standing;
 use super::steps::is_one_off;
 use crate::crashes::Crashes;
-use crate::{Moment, progress, slow_start};
+use crate::{Moment, implied_job, progress, slow_start};
 use shoal_model::control::{MemberView, Phase, ServiceProgress};
 use shoal_model::spec::FailureAction;
 use shoal_model::stack::{
@@ -129,7 +129,7 @@ impl<'a> Order<'a> {
             waits_for: self.awaited(stack, index),
             progress: self.progress(index).cloned(),
             standing: standing::of(state, stack, member, now),
-            became_job: false,
+            became_job: implied_job::is_news(state, stack, member),
             depends_on: self.dependencies(index).map(|it| it.service.clone()).collect(),
         });
         views.collect()

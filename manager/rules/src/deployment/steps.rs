@@ -3,8 +3,8 @@
 
 use crate::volumes::{protection, review, writers};
 use crate::{
-    Failure, IdSource, access, defaults, detours, network, preview, progress, rollback, secret,
-    service, validate,
+    Failure, IdSource, access, defaults, detours, implied_job, network, preview, progress,
+    rollback, secret, service, validate,
 };
 use shoal_model::command::StoreAction;
 use shoal_model::control::Phase;
@@ -141,7 +141,7 @@ impl<'a> Steps<'a> {
         let name = &wanted.spec.name;
         let stored = state.service_by_name(name);
         let spec = self.next_spec(state, wanted);
-        if self.spares(wanted) {
+        if self.spares(state, wanted) {
             let differs = stored.is_none_or(|stored| stored.spec.task != spec.task);
             return Vec::from_iter(differs.then(|| {
                 format!("job `{name}` stays as it is: a rollback never runs a job again, and undoes no migration")
@@ -164,8 +164,9 @@ impl<'a> Steps<'a> {
 
     /// Whether the service is left as it is. A rollback never runs a one-off job, because an old
     /// image rarely knows the schema that a newer migration has made.
-    pub fn spares(&self, wanted: &StackService) -> bool {
-        self.is_rollback && is_one_off(&wanted.spec)
+    pub fn spares(&self, state: &State, wanted: &StackService) -> bool {
+        self.is_rollback
+            && (is_one_off(&wanted.spec) || implied_job::remembered(state, &wanted.spec).is_some())
     }
 
     /// The spec that the service would get if it were released now.
@@ -197,7 +198,7 @@ impl<'a> Steps<'a> {
 
     /// Gives a service its new spec. `restart`: it gets new tasks even if its spec is the same.
     pub(crate) fn service(&self, state: &State, wanted: &StackService, restart: bool) -> Decision {
-        if self.spares(wanted) {
+        if self.spares(state, wanted) {
             return Ok(Vec::new());
         }
         let name = &wanted.spec.name;
@@ -315,6 +316,7 @@ impl<'a> Steps<'a> {
             declared.and_then(|name| state.network_by_name(name)).map_or(id, |found| found.id)
         };
         let mut spec = self.preview.map_or_else(|| spec.clone(), |id| preview::adapted(id, spec));
+        spec.job = spec.job.or(implied_job::remembered(state, &spec));
         let task = &mut spec.task;
         task.networks
             .iter_mut()

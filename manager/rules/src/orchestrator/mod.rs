@@ -21,7 +21,7 @@ mod updater;
 
 use crate::expansion;
 use crate::judge::ReleaseVerdict;
-use crate::{IdSource, Moment, Pass};
+use crate::{IdSource, Moment, Pass, implied_job};
 pub use inputs::{DownNodes, NodePresence};
 use inputs::{Inputs, ReplicaKey};
 pub use places::{is_current, probation_left};
@@ -57,7 +57,10 @@ pub fn plan_service(
         down_nodes: DownNodes::new(state, service, now, down_for),
         versions: 0..=u64::MAX,
     };
-    let corrections = ports::corrections(state, service);
+    let mut corrections = ports::corrections(state, service);
+    if corrections.is_empty() {
+        corrections = implied_job::plan(state, service, now);
+    }
     if !corrections.is_empty() {
         return Pass { actions: corrections, wake_after: None };
     }

@@ -3,7 +3,7 @@
 use super::inputs::{Inputs, ReplicaKey};
 use crate::defaults::route_ports;
 use crate::expansion::container_of;
-use crate::slow_start;
+use crate::{implied_job, slow_start};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::lifecycle::TaskTerms;
 use shoal_model::spec::RestartCondition;
@@ -31,7 +31,7 @@ impl<'a> TaskFactory<'a> {
             terms: TaskTerms {
                 start_grace: slow_start::grace(inputs.state, inputs.service),
                 inherits_from: None,
-                may_complete: false,
+                may_complete: implied_job::is_on_trial(inputs.state, inputs.service, inputs.now),
             },
         }
     }

@@ -33,6 +33,8 @@ pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> R
         // The task is not at fault, because its node is gone.
         (TaskState::Orphaned, _) => return RestartDecision::Replace(None),
         (_, RestartCondition::None) => false,
+        // Its service has become a job only after the task had got its policy.
+        (TaskState::Complete, RestartCondition::Any) if task.of_job => false,
         (TaskState::Complete | TaskState::Shutdown, RestartCondition::OnFailure) => false,
         (_, RestartCondition::OnFailure | RestartCondition::Any) => true,
     };

@@ -49,7 +49,11 @@ impl Driver {
             monitored: self.is_monitored(task),
             excused: excuse.is_some(),
         };
-        let verdict = self.history.judge(&task.spec.restart, &end);
+        let verdict = if task.terms.may_complete && end.success && !exit.interrupted {
+            ExitResponse::End(TaskState::Complete)
+        } else {
+            self.history.judge(&task.spec.restart, &end)
+        };
         let wait = match verdict {
             ExitResponse::Restart(wait) => wait,
             ExitResponse::End(_) => Duration::ZERO,

@@ -18,3 +18,15 @@ async fn a_container_that_was_never_healthy_is_stopped_only_after_its_grace() {
     manager.until_state(ID, TaskState::Failed).await;
     assert!(began.elapsed() >= Duration::from_secs(50));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_may_complete_is_restarted_only_after_a_failure() {
+    let mut fixture = Fixture::new().await;
+    let terms = TaskTerms { may_complete: true, ..TaskTerms::default() };
+    let mut manager = fixture.session(vec![Task { terms, ..task() }]).await;
+    manager.until_state(ID, TaskState::Running).await;
+    fixture.runtime.crash(ID, 1);
+    manager.until("restarted", |all| all[&ID].restarts == 1 && all[&ID].ready).await;
+    fixture.runtime.crash(ID, 0);
+    manager.until_state(ID, TaskState::Complete).await;
+}

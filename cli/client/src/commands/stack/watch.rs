@@ -21,7 +21,7 @@ use shoal_wire::v1::stack::{
     ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, RunningVersion, STATUS,
     ServiceNotes, ServiceStatus, StackStatus, StackUpdate, Stage,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(super) fn options(flags: &WaitFlags) -> Result<DeployOptions> {
@@ -84,10 +84,10 @@ pub(super) async fn follow(
     quiet: bool,
 ) -> Result<()> {
     let board = Board::new(quiet || detach);
-    let (seen, copies, pruned) = Default::default();
+    let (seen, copies, new_jobs, pruned) = Default::default();
     let Deployed { deployment_id, unchanged, .. } = deployed;
     let mut watcher =
-        Watcher { client, stack, unchanged, detach, quiet, board, seen, copies, pruned };
+        Watcher { client, stack, unchanged, detach, quiet, board, seen, copies, new_jobs, pruned };
     converge::until_interrupted(watcher.run(deployment_id), &format!("stack wait {stack}")).await
 }
 
@@ -104,6 +104,8 @@ struct Watcher<'a> {
     seen: BTreeMap<String, (Stage, Reasons)>,
     /// The services that have converged, but whose images may still be on one node only.
     copies: BTreeMap<String, CopyWait>,
+    /// The services of which the user was told that they have become jobs.
+    new_jobs: BTreeSet<String>,
     /// How many of the pruned objects were printed.
     pruned: usize,
 }
@@ -227,6 +229,14 @@ impl Watcher<'_> {
             self.board.clear();
             let verb = if service.existed { "Updating" } else { "Creating" };
             print(&format!("{verb} service {name}\n"))?;
+        }
+        if service.became_job && is_changed && self.new_jobs.insert(name.clone()) {
+            self.board.clear();
+            print(&format!(
+                "Service {name} has exited with 0 and has no `restart`, so it is a job: it runs again \
+                 when it changes. If it is a server, remove it with `shoal svc rm {name}`, and give it \
+                 `restart: always`\n"
+            ))?;
         }
         let first = || (Stage::Released, Reasons::patient());
         let (stage, reasons) = self.seen.entry(name.clone()).or_insert_with(first);
