@@ -202,7 +202,7 @@ kinds! {
     NotBackedUp = "not_backed_up",
     /// The rehearsal of a restore of the cluster's state has failed, or is overdue.
     ClusterRehearsalFailed = "cluster_rehearsal_failed",
-    /// An image keeps data in an anonymous volume, at a path inside a named volume of the service.
+    /// A service keeps data in an anonymous volume, perhaps at a path inside a named one.
     AnonymousVolume = "anonymous_volume",
     /// A new service writes a volume that an older service writes.
     SecondWriter = "second_writer",

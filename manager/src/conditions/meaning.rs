@@ -128,8 +128,11 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::ClusterRehearsalFailed, ..) => {
             "This alone does not affect visitors, but nothing proves that the cluster can be restored if all managers are lost."
         }
+        (Kind::AnonymousVolume, Notice, _) => {
+            "That is fine for a cache. The data is in no backup, and a task starts without it on another node, or if a release starts it beside the old one."
+        }
         (Kind::AnonymousVolume, ..) => {
-            "The data at that path is in no backup, and the next task starts without it."
+            "The data at that path is in no backup, and the next task may start without it."
         }
         (Kind::SecondWriter, ..) => {
             "That is fine for shared files, but two database servers on one volume destroy its data."

@@ -17,7 +17,7 @@ use shoal_rules::arguments::is_plain;
 use shoal_rules::crashes::Crashes;
 use shoal_rules::orchestrator::{Obstacle, obstacle};
 use shoal_rules::rollback::outdated_secret;
-use shoal_rules::volumes::{nested, writers};
+use shoal_rules::volumes::{anonymous, nested, writers};
 use std::sync::Arc;
 
 const OUTAGES: [Kind; 2] = [Kind::ReplicasMissing, Kind::CrashLoop];
@@ -54,8 +54,7 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
         stalled_automation(&about, service),
         second_writer(inputs, &about, service),
         super::routes::closed(inputs, &about, service),
-        nested::of(inputs.state, service)
-            .map(|found| about.warning(Kind::AnonymousVolume, &found.reason(), &explain(&about))),
+        anonymous_volume(inputs, &about, service),
     ]);
     if spec.job.is_none() {
         found.push(missing_replicas(inputs, &about, service, &places, &crashes));
@@ -214,6 +213,17 @@ fn second_writer(inputs: &Inputs<'_>, about: &About, service: &Service) -> Optio
     let finding =
         about.warning(Kind::SecondWriter, &reason, &Sentence::public("shoal volume ls --cluster"));
     Some(finding.graded(Severity::Notice, true))
+}
+
+/// Inside a named volume, the user believes the data to be safe. Elsewhere it is often a cache, so
+/// that is a notice.
+fn anonymous_volume(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let warning = |reason: Sentence| about.warning(Kind::AnonymousVolume, &reason, &explain(about));
+    if let Some(found) = nested::of(inputs.state, service) {
+        return Some(warning(found.reason()));
+    }
+    let reason = anonymous::with_data(inputs.state, service).first()?.reason();
+    Some(warning(reason).graded(Severity::Notice, true))
 }
 
 /// The note is itself written only after a grace period.

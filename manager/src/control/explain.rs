@@ -131,6 +131,8 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     }
     if let Some(found) = shoal_rules::volumes::nested::of(state, service) {
         summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out(state));
+    } else if let Some(found) = shoal_rules::volumes::anonymous::with_data(state, service).first() {
+        summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out(state));
     }
     Explanation { summary, tasks }
 }

@@ -10,6 +10,7 @@ use shoal_model::spec::OnPartition;
 use shoal_model::volume::VolumePolicy;
 use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Volume};
 use shoal_rules::orchestrator::ATTEMPTS_PER_PLACE;
+use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +68,7 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
             let is_recent = update.is_some_and(|update| task.meta.updated_at >= update.started_at);
             if is_recent && evidence < UPDATE_EVIDENCE_MAX {
                 evidence += 1;
-            } else {
+            } else if !anonymous::is_holder(state, task) {
                 actions.push(remove(task));
             }
         }

@@ -11,6 +11,7 @@ use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::{NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
 use shoal_rules::allocator::{Addresses, AllocationError};
 use shoal_rules::task::is_on_down_node;
+use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
 use shoal_store::{
@@ -62,6 +63,7 @@ pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
         request.is_followed = last.is_some_and(|node| is_followed(state, service, task, node));
         let own_move = state.move_on_trial(service).filter(|it| it.new == task.id);
         request.node_id = request.node_id.or(own_move.map(|it| it.to));
+        request.node_id = request.node_id.or_else(|| anonymous::cramped_home(state, task));
     }
     request
 }
@@ -211,6 +213,8 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     }
     let mut plan = Plan::default();
     let mut place = |cluster: &mut Cluster, requests: &[TaskRequest]| {
+        // A task that its home refuses is placed like any other.
+        plan.placements.extend(schedule(cluster, &at_home(state, requests), now).placements);
         let part = schedule(cluster, requests, now);
         plan.placements.extend(part.placements);
         plan.unplaced.extend(part.unplaced);
@@ -229,6 +233,16 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     place(cluster, &others);
     stranded.into_iter().for_each(|old| cluster.upsert_task(old));
     plan
+}
+
+/// The requests of the tasks that would find anonymous volumes on a node, each for that node alone.
+fn at_home(state: &State, requests: &[TaskRequest]) -> Vec<TaskRequest> {
+    let free = requests.iter().filter(|request| request.node_id.is_none());
+    let pinned = free.filter_map(|request| {
+        let home = anonymous::home(state, state.task(request.task_id)?)?;
+        Some(TaskRequest { node_id: Some(home), ..request.clone() })
+    });
+    pinned.collect()
 }
 
 fn follows_stopped_task(state: &State, task: &Task) -> bool {

@@ -7,7 +7,7 @@ use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Finding, Found, Health, Running, RuntimeError,
     TaskRuntime,
 };
-use crate::{nested_volumes, shared_volumes};
+use crate::{anonymous_volumes, nested_volumes, shared_volumes};
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use shoal_engine::info::{HealthStatus, MountPointKind};
@@ -272,6 +272,7 @@ impl TaskRuntime for EngineRuntime {
             }
         };
         let mut config = config(task, deadline)?;
+        config.kept_volumes = anonymous_volumes::kept(&self.engine, task).await.map_err(error)?;
         crate::hardware::grant(task, &mut config);
         FileDir::new(&self.files_root, task.id).grant(&task.spec.container.secrets, &mut config);
         let _kept = self.networks.provide(&self.engine, task, &mut config).await.map_err(error)?;
@@ -456,6 +457,10 @@ impl TaskRuntime for EngineRuntime {
         Ok(containers.iter().filter_map(found).collect())
     }
 
+    async fn has_data(&self, volume: &str) -> bool {
+        anonymous_volumes::has_data(&self.engine, volume).await
+    }
+
     fn volume_plugins(&self) -> Vec<shoal_model::volume::VolumePlugin> {
         self.engine.volume_plugins()
     }
@@ -528,6 +533,7 @@ fn running(info: &ContainerInfo) -> Running {
         health: health(info),
         has_volumes: info.mounts.iter().any(|mount| mount.kind == MountPointKind::Volume),
         nested_volumes: nested_volumes::of(info),
+        anonymous_volumes: anonymous_volumes::of(info),
     }
 }
 

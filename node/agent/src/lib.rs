@@ -18,6 +18,8 @@
 //!   probe. See docs/reference/probes.md. If a replacement task has no probe, `listening` waits
 //!   until it opens a port. `route_ports` keeps a task out of rotation until the ports of its
 //!   routes take connections.
+//! * `own_names` and `anonymous_volumes` give a container the names and the volumes that it would
+//!   have under Compose. See docs/reference/lifecycle.md.
 //! * `netfeed` receives the node's network state, and passes it to the overlay through [`network`].
 //! * [`images`] gets the images of tasks from other nodes, and serves this node's images on the
 //!   thread of the bulk port.
@@ -42,6 +44,7 @@
 #![forbid(unsafe_code)]
 
 pub mod agent;
+mod anonymous_volumes;
 mod checks;
 mod clock;
 pub mod disk;

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use shoal_model::cluster::Redacted;
+use shoal_model::lifecycle::AnonymousVolume;
 use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::PortConfig;
@@ -66,6 +67,8 @@ pub struct Running {
     pub has_volumes: bool,
     /// See [`shoal_model::TaskStatus::nested_volumes`].
     pub nested_volumes: Vec<NestedVolume>,
+    /// See [`shoal_model::TaskStatus::anonymous_volumes`].
+    pub anonymous_volumes: Vec<AnonymousVolume>,
 }
 
 impl Running {
@@ -77,6 +80,7 @@ impl Running {
             health: Health::Unchecked,
             has_volumes: false,
             nested_volumes: Vec::new(),
+            anonymous_volumes: Vec::new(),
         }
     }
 
@@ -243,6 +247,11 @@ pub trait TaskRuntime: Send + Sync + 'static {
 
     /// Names of the volumes on this node.
     async fn volumes(&self) -> Result<Vec<String>, RuntimeError>;
+
+    /// Whether a program has written a file to this anonymous volume.
+    async fn has_data(&self, _volume: &str) -> bool {
+        false
+    }
 
     /// The volume plugins that answer on this node. It does not wait for any.
     fn volume_plugins(&self) -> Vec<shoal_model::volume::VolumePlugin> {

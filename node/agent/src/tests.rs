@@ -200,6 +200,7 @@ impl TaskRuntime for FakeRuntime {
             ports: Vec::new(),
             has_volumes: false,
             nested_volumes: Vec::new(),
+            anonymous_volumes: Vec::new(),
             health: match *self.sick.lock() {
                 true => Health::Starting,
                 false => Health::Unchecked,

@@ -3,6 +3,7 @@
 use super::inputs::{Inputs, ReplicaKey};
 use crate::defaults::route_ports;
 use crate::expansion::container_of;
+use crate::volumes::anonymous;
 use crate::{implied_job, slow_start};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::lifecycle::TaskTerms;
@@ -81,6 +82,7 @@ impl<'a> TaskFactory<'a> {
         not_before: Option<Timestamp>,
     ) -> Option<Task> {
         let mut task = self.unfilled(place, desired, not_before);
+        task.terms.inherits_from = anonymous::holder(self.inputs.state, &task).map(|old| old.id);
         if let Some(container) = container_of(self.inputs.state, self.inputs.service, &task).ok()? {
             task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
         }

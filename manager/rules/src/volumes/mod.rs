@@ -7,6 +7,7 @@
 //! * `protection`: what the specs of services do to a volume's settings.
 //! * `writers`, `nested`: second writers, and an image's anonymous volumes inside named ones.
 //! * `review`: the warnings of these three about a new spec.
+//! * `anonymous`: the volumes without a name that a slot keeps from one task to the next.
 //! * `namesakes`: the volumes that two stacks would share because their names nest.
 //! * `placement`: which nodes can have a volume.
 //! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
@@ -15,6 +16,7 @@
 //! * `stranded`: what it means for data that its node is down.
 //! * `orders`: what a node is told.
 
+pub mod anonymous;
 pub mod changes;
 mod choice;
 pub mod commands;

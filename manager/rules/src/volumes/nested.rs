@@ -2,6 +2,7 @@
 //! there is backed up, copied and moved, and it is not. Only the task's node knows the image, so
 //! this goes by what it reports. Pure.
 
+use shoal_model::lifecycle::Lifecycle;
 use shoal_model::sentence;
 use shoal_model::sentence::Sentence;
 use shoal_model::task::NestedVolume;
@@ -35,6 +36,12 @@ pub(crate) fn update_warning(state: &State, spec: &ServiceSpec) -> Option<String
     let service =
         state.service_by_name(&spec.name).filter(|stored| stored.spec.task != spec.task)?;
     let found = of(state, service)?;
+    let is_kept =
+        [&*found.task.spec, &spec.task].iter().all(|it| it.lifecycle == Lifecycle::Compose)
+            && spec.task.volume_around(&found.anonymous.target).is_some();
+    if is_kept {
+        return None;
+    }
     Some(format!(
         "the new task of `{}` starts without the files in `{}`. They stay on node `{}`, in the anonymous \
          volume `{}`: see \"An anonymous volume inside a named one\" in the guide to volumes",
@@ -48,12 +55,16 @@ pub(crate) fn update_warning(state: &State, spec: &ServiceSpec) -> Option<String
 impl Nested<'_> {
     /// One line. The path is the node's word, and so follows the colon.
     pub fn reason(&self) -> Sentence {
+        let loss = match self.task.spec.lifecycle {
+            Lifecycle::Swarm => ", and which each new container gets empty",
+            Lifecycle::Compose => "",
+        };
         sentence!(
             "service `{service}` keeps data in an anonymous volume inside volume `{volume}`, \
-             where no backup, copy or move reaches it, and which each new container gets empty: \
-             its image declares `{path}`",
+             where no backup, copy or move reaches it{loss}: its image declares `{path}`",
             service = Sentence::owned(&self.task.service_name, self.task.stack()),
             volume = Sentence::name(self.volume),
+            loss,
             path = Sentence::name(&self.anonymous.target)
         )
     }

@@ -8,7 +8,10 @@ use shoal_store::State;
 /// What the user should know before a service gets `spec`. `is_rollback`: that is an earlier spec
 /// of the service.
 pub fn warnings(state: &State, spec: &ServiceSpec, is_rollback: bool) -> Vec<String> {
-    let mut warnings = Vec::from_iter(nested::update_warning(state, spec));
+    let mut warnings = Vec::from_iter(
+        nested::update_warning(state, spec)
+            .or_else(|| super::anonymous::update_warning(state, spec)),
+    );
     if spec.task.named_volumes().next().is_some() {
         warnings.extend(writers::warnings(state, spec));
         warnings.extend(taken_names(state, spec));

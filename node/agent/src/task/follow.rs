@@ -30,6 +30,7 @@ impl Driver {
         self.status.container = Some(running.status(id));
         self.status.ports.clone_from(&running.ports);
         self.status.nested_volumes.clone_from(&running.nested_volumes);
+        self.note_anonymous_volumes(&task, &running);
         self.judge_readiness(&task.spec, running.health, was_ready);
         let state = HeldState::Running { running, since };
         self.held = Some(Held { id, state });
@@ -88,6 +89,7 @@ impl Driver {
     /// assignment.
     pub(super) async fn follow(&mut self, task: &Task) -> Result<bool, RuntimeError> {
         let grace_left = self.grace_left(task);
+        let next_search = self.next_search();
         let (Some(Held { id, state: HeldState::Running { running, .. } }), Some(probes)) =
             (&mut self.held, &mut self.probes)
         else {
@@ -110,6 +112,10 @@ impl Driver {
             change = shared.leased(task, id, shared.runtime.changed(id, known)) => change?,
             () = probes.changed() => ContainerChange::Health(known),
             () = sleep(grace_left), if is_spared => return Ok(true),
+            () = sleep(next_search.unwrap_or_default()), if next_search.is_some() => {
+                self.search_for_data(task).await;
+                return Ok(true);
+            }
             changed = self.assignment.changed() => return Ok(changed.is_ok()),
         };
         match change {

@@ -2,6 +2,7 @@
 //!
 //! The steps themselves are in `start`, `follow` and `exit`.
 
+mod data;
 mod exit;
 mod follow;
 mod start;

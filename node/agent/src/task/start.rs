@@ -67,6 +67,11 @@ impl Driver {
         // disk is not mounted.
         let has_run = self.status.state == TaskState::Running;
         task.volumes.iter_mut().for_each(|volume| volume.must_exist |= has_run);
+        // A task that is between two of its containers still needs its anonymous volumes.
+        let reports = &self.shared.reports;
+        task.terms
+            .inherits_from
+            .take_if(|old| reports.get(*old).is_some_and(|it| !it.state.is_terminal()));
         let id = self.shared.runtime.create(&task, self.made, deadline).await?;
         self.made = self.made.saturating_add(1);
         let state = HeldState::Created;

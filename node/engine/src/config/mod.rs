@@ -451,6 +451,10 @@ pub struct ContainerConfig {
     pub labels: Labels,
     /// Targets of anonymous volumes.
     pub volumes: BTreeSet<String>,
+    /// The anonymous volumes of an earlier container that take the place of new ones: their names,
+    /// by their targets. No request of the API can set them.
+    #[serde(skip)]
+    pub kept_volumes: BTreeMap<String, String>,
     /// Ports that the image or the user declares.
     pub exposed_ports: BTreeSet<ContainerPort>,
     /// Health check; `None`: the image's.

@@ -17,7 +17,7 @@ use crate::images::rootfs::Layers;
 use crate::info::{MountPoint, MountPointKind};
 use crate::network::etc_files;
 use crate::volume::mounts::{self, MountRequest};
-use crate::volume::{EnsureVolume, RemoveVolume, UnuseVolumes, UseVolumes};
+use crate::volume::{EnsureVolume, GetVolume, RemoveVolume, UnuseVolumes, UseVolumes};
 use shoal_image::Image;
 use shoal_model::ContainerId;
 use shoal_model::container::SysctlNamespace;
@@ -48,7 +48,8 @@ pub(crate) async fn create(
     warnings.extend(env.policy().admit(&mut config)?);
     resolve_namespaces(env, &mut config.host).await?;
     let inherited = inherited_mounts(env, &config).await?;
-    let requests = mounts::requests(&config, inherited, &env.options.data_root)?;
+    let mut requests = mounts::requests(&config, inherited, &env.options.data_root)?;
+    reuse_kept_volumes(env, &config, &mut requests).await?;
     let lease = env
         .images
         .lease(&image, &id.to_string())
@@ -354,6 +355,24 @@ async fn inherited_mounts(env: &Env, config: &ContainerConfig) -> Result<Vec<Mou
         }
     }
     Ok(inherited)
+}
+
+/// Puts the [kept volumes](ContainerConfig::kept_volumes) that still exist in the place of new ones.
+async fn reuse_kept_volumes(
+    env: &Env,
+    config: &ContainerConfig,
+    requests: &mut [MountRequest],
+) -> Result<()> {
+    for MountRequest { point, .. } in requests.iter_mut().filter(|request| request.point.anonymous)
+    {
+        if let Some(name) = config.kept_volumes.get(&point.target)
+            && let Ok(kept) = env.volumes.send(GetVolume(name.clone())).await?
+        {
+            point.source = kept.mountpoint.to_string_lossy().into_owned();
+            point.name = kept.name;
+        }
+    }
+    Ok(())
 }
 
 /// Finds the source of every mount, and keeps it from being removed. `made` names the new volumes.

@@ -194,7 +194,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::AnonymousVolume,
-        "Service NAME keeps data in an anonymous volume, which is lost when its task is replaced.",
+        "Service NAME keeps data in an anonymous volume, which can be lost when its task is replaced.",
         "Service NAME no longer keeps data in an anonymous volume.",
     ),
     (

@@ -1,0 +1,85 @@
+//! Passes the anonymous volumes of a slot from one container to the next, and finds those that hold
+//! data.
+//!
+//! The engine removes such a volume with the last container that has it.
+
+use shoal_engine::info::MountPoint;
+use shoal_engine::{ContainerInfo, EngineError, EngineHandle, ListFilter};
+use shoal_model::lifecycle::{ANONYMOUS_VOLUMES_MAX, AnonymousVolume, Lifecycle};
+use shoal_model::{Task, TaskId, Timestamp};
+use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+
+/// How many entries of a volume one search for data looks at.
+const ENTRIES_MAX: usize = 2_000;
+
+/// The list for the task's status, before any search for data.
+pub(crate) fn of(info: &ContainerInfo) -> Vec<AnonymousVolume> {
+    let describe = |point: &MountPoint| AnonymousVolume {
+        target: point.target.clone(),
+        name: point.name.clone(),
+        has_data: false,
+    };
+    points(info).take(ANONYMOUS_VOLUMES_MAX).map(describe).collect()
+}
+
+/// The names of the volumes that the task's next container takes over, by their targets. It never
+/// gets one that a running container has.
+pub(crate) async fn kept(
+    engine: &EngineHandle,
+    task: &Task,
+) -> Result<BTreeMap<String, String>, EngineError> {
+    if task.spec.lifecycle != Lifecycle::Compose {
+        return Ok(BTreeMap::new());
+    }
+    let filters = BTreeMap::from([("is-task".to_owned(), vec![true.to_string()])]);
+    let all = engine.list_shared(ListFilter { all: true, limit: 0, filters }).await?;
+    let newest_of = |id: TaskId| {
+        all.iter()
+            .filter(|info| info.config.owner.task() == Some(id))
+            .max_by_key(|info| info.created)
+    };
+    let is_in_use = |name: &str| {
+        let mut running = all.iter().filter(|info| info.state.status.is_running());
+        running.any(|info| points(info).any(|point| point.name == name))
+    };
+    let last = newest_of(task.id).or_else(|| newest_of(task.terms.inherits_from?));
+    let free =
+        last.into_iter().flat_map(|info| points(info)).filter(|point| !is_in_use(&point.name));
+    Ok(free.map(|point| (point.target.clone(), point.name.clone())).collect())
+}
+
+/// Whether a program has written a file to the volume. The files that came from the image have kept
+/// their times, and so are older than the volume.
+pub(crate) async fn has_data(engine: &EngineHandle, name: &str) -> bool {
+    let Ok(volume) = engine.volume_inspect(name).await else { return false };
+    let search = move || has_file_since(volume.mountpoint, volume.created);
+    shoal_spawn::spawn_blocking(search).await.unwrap_or(false)
+}
+
+fn has_file_since(root: PathBuf, since: Timestamp) -> bool {
+    let mut dirs = VecDeque::from([root]);
+    let mut left = ENTRIES_MAX;
+    while let Some(dir) = dirs.pop_front().filter(|_| left > 0) {
+        for entry in std::fs::read_dir(dir).into_iter().flatten().take(left).flatten() {
+            left -= 1;
+            // This follows no link.
+            let Ok(found) = entry.metadata() else { continue };
+            let written = found.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+            if found.is_file()
+                && found.len() > 0
+                && written.map(Timestamp::from_unix) >= Some(since)
+            {
+                return true;
+            }
+            dirs.extend(found.is_dir().then(|| entry.path()));
+        }
+    }
+    false
+}
+
+/// A volume on a device or with a plugin has its data elsewhere.
+fn points(info: &ContainerInfo) -> impl Iterator<Item = &MountPoint> {
+    info.mounts.iter().filter(|point| point.anonymous && !point.has_device)
+}

@@ -1,0 +1,52 @@
+//! Keeps the anonymous volumes in the task's status up to date.
+
+use super::Driver;
+use crate::runtime::Running;
+use shoal_model::Task;
+use shoal_model::lifecycle::{AnonymousVolume, Lifecycle};
+use std::time::Duration;
+
+/// Bounds of the time between two searches for data, which grows with the age of the status.
+const SEARCH_PERIOD_MIN: Duration = Duration::from_secs(10);
+const SEARCH_PERIOD_MAX: Duration = Duration::from_secs(300);
+
+impl Driver {
+    /// Notes the volumes of a new container, with what is known of them from earlier ones.
+    pub(super) fn note_anonymous_volumes(&mut self, task: &Task, running: &Running) {
+        if task.spec.lifecycle != Lifecycle::Compose {
+            return;
+        }
+        let mut known = std::mem::take(&mut self.status.anonymous_volumes);
+        let inherited = task.terms.inherits_from.and_then(|id| self.shared.reports.get(id));
+        known.extend(inherited.into_iter().flat_map(|status| status.anonymous_volumes));
+        let noted = running.anonymous_volumes.iter().map(|volume| AnonymousVolume {
+            has_data: known.iter().any(|old| old.name == volume.name && old.has_data),
+            ..volume.clone()
+        });
+        self.status.anonymous_volumes = noted.collect();
+    }
+
+    /// The time until the next search for data. `None` if no volume is left to search.
+    pub(super) fn next_search(&self) -> Option<Duration> {
+        self.status.anonymous_volumes.iter().any(|volume| !volume.has_data).then(|| {
+            let age = self.shared.clock.now().since(self.status.at);
+            (age / 4).clamp(SEARCH_PERIOD_MIN, SEARCH_PERIOD_MAX)
+        })
+    }
+
+    /// A new status would make an update watch the task anew, so the search waits for the end of
+    /// that.
+    pub(super) async fn search_for_data(&mut self, task: &Task) {
+        let Some(id) = self.held.as_ref().map(|held| held.id).filter(|_| !self.is_monitored(task))
+        else {
+            return;
+        };
+        for volume in &mut self.status.anonymous_volumes {
+            if !volume.has_data {
+                let search = self.shared.runtime.has_data(&volume.name);
+                volume.has_data = self.shared.leased(task, id, search).await;
+            }
+        }
+        self.publish();
+    }
+}
