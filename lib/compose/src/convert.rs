@@ -12,7 +12,7 @@ use crate::report::suggestion;
 use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
-use crate::{build, container, deploy, extensions, networks, placement, read, routes};
+use crate::{build, container, deploy, extensions, lifecycle, networks, placement, read, routes};
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::Dialect;
@@ -83,6 +83,9 @@ fn stack(
     let written = top.entries("services");
     if let Some((_, node)) = written.get(SERVICES_MAX) {
         return Err(node.error(format!("a stack has at most {SERVICES_MAX} services")));
+    }
+    if dialect == Dialect::Compose {
+        lifecycle::check(&project.root, &written);
     }
     let declared = |key, node| Declared::of(key, node, stack);
     let mut context = Context {
@@ -189,6 +192,9 @@ impl Context<'_> {
         }
         spec.task_template.networks = attached;
         spec.task_template.container_spec = container;
+        if self.dialect == Dialect::Compose {
+            lifecycle::add(&mut spec, node);
+        }
         if let Err(err) = spec.labels_to_settings() {
             let label = node.get("deploy").and_then(|it| it.get("labels")?.get(&err.label));
             label.unwrap_or(node).refuse(err.reason);

@@ -23,6 +23,7 @@ mod extensions;
 mod fields;
 mod indent;
 mod layout;
+mod lifecycle;
 mod load;
 mod merge;
 mod mounts;

@@ -113,6 +113,39 @@ fn a_key_that_was_meant_for_shoal_gets_a_warning_and_one_of_the_user_does_not() 
     assert!(!output.contains("warning"), "{output}");
 }
 
+#[test]
+fn only_a_service_without_a_word_on_its_restarts_may_be_a_job() {
+    for (keys, lives_as_under_compose, may_be_job) in [
+        ("init: true", true, true),
+        ("restart: always", true, false),
+        ("deploy: {replicas: 1}", true, false),
+        ("x-routes: ['a.test:80']", true, false),
+        ("x-schedule: '@daily'", true, false),
+        ("deploy: {labels: {shoal.lifecycle: swarm}}", false, false),
+    ] {
+        let settings = |top| ["Lifecycle", "MayBeJob"].map(|it| of_service(keys, top).contains(it));
+        assert_eq!(settings("x-dialect: compose"), [lives_as_under_compose, may_be_job], "{keys}");
+        assert_eq!(settings(""), [false; 2], "{keys}");
+    }
+}
+
+#[test]
+fn what_depends_on_a_fixed_address_or_on_a_sidecar_is_refused() {
+    let fixed = "networks: {default: {ipv4_address: 10.2.0.2, ipv6_address: 'fd00::2'}}";
+    for (keys, expected) in [
+        ("dns: 10.2.0.2", "write the name `a`"),
+        ("environment: ['URL=http://10.2.0.2:80/']", "`10.2.0.2` would lead nowhere"),
+        ("command: 'ping fd00:0::2'", "`fd00::2` would lead nowhere"),
+        ("pid: 'service:b'", "can't join a namespace of `b`"),
+        ("dns: 10.2.0.20", "service s_a"),
+    ] {
+        let keys = format!("{fixed}, {keys}");
+        let output = of_service(&keys, "x-dialect: compose");
+        assert!(output.contains(expected), "{keys}: {output}");
+        assert!(of_service(&keys, "").contains("service s_a"), "{keys}");
+    }
+}
+
 /// The result for a file with one service that has these keys, and with `top` above it.
 fn of_service(keys: &str, top: &str) -> String {
     let text = format!("{top}\nservices: {{a: {{image: x, {keys}}}}}");
