@@ -54,15 +54,12 @@ struct Assigned<'a> {
 
 impl<'a> Assigned<'a> {
     fn container_name(&mut self, service: &'a str, node: &'a Node) -> Result<()> {
-        const WHY: &str = "tasks are named after their service";
         let name = node.name()?;
         let networks = self.networks[service].clone();
-        if networks.is_empty() || name.is_empty() {
-            node.disregard(WHY);
-        } else if let Some(other) = self.add(service, name, &networks) {
-            node.disregard(&format!("{WHY}, and `{name}` is a name of the service `{other}`"));
-        } else {
-            node.warn(format!("{WHY}: `{name}` is only an alias in its networks"));
+        if !name.is_empty()
+            && let Some(other) = self.add(service, name, &networks)
+        {
+            node.disregard(&format!("`{name}` is a name of the service `{other}`"));
         }
         Ok(())
     }

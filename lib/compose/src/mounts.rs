@@ -139,7 +139,8 @@ fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount>
 }
 
 fn bind_options(bind: &mut Fields<'_>) -> BindOptions {
-    bind.take("selinux").inspect(|node| node.warn("the label for SELinux has no effect"));
+    // The label only lets the container read the files, which it can without one.
+    bind.take("selinux");
     let recursive = bind.word("recursive", &["enabled", "disabled", "writable", "readonly"]);
     let propagations: Vec<_> = Propagation::ALL.iter().map(|(_, it)| *it).collect();
     BindOptions {

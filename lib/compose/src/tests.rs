@@ -146,6 +146,14 @@ fn what_depends_on_a_fixed_address_or_on_a_sidecar_is_refused() {
     }
 }
 
+#[test]
+fn what_works_as_its_author_meant_gets_no_warning() {
+    for keys in ["volumes: ['v:/v:z', '/a:/a:Z']", "container_name: b, network_mode: host"] {
+        let output = of_service(keys, "x-dialect: compose\nvolumes: {v: }");
+        assert!(output.contains("service s_a") && !output.contains("warning"), "{output}");
+    }
+}
+
 /// The result for a file with one service that has these keys, and with `top` above it.
 fn of_service(keys: &str, top: &str) -> String {
     let text = format!("{top}\nservices: {{a: {{image: x, {keys}}}}}");

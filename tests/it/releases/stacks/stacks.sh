@@ -54,7 +54,7 @@ configs:
   choice: {template_driver: golang, content: '{{if env "A"}}yes{{end}}'}
 END
     shoal stack deploy -d -c odd.yaml s 2>said
-    is 1 grep -c 'odd.yaml:8: `container_name`' said
+    no_match container_name said
     is 'WARNING: odd.yaml:14: `restart_policy`' sh -c 'grep "never reached" said | cut -d: -f1-4'
     soon is yes within s_db cat /choice
     is first within s_db sh -c 'echo $A'
