@@ -93,6 +93,9 @@ pub enum Method {
     RaftRejoin = 160,
     /// Raft: the leader tells a member that its log lacks an entry that it has acknowledged.
     RaftLogLost = 161,
+    /// What the node's Docker has of a project, or a step of its move. Request and answer are JSON
+    /// text.
+    Docker = 170,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -113,7 +116,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 44] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -145,6 +148,7 @@ impl Method {
         Self::Resources,
         Self::Images,
         Self::Pieces,
+        Self::Docker,
         Self::TakeImage,
         Self::Reach,
         Self::VolumeFeed,
@@ -197,6 +201,7 @@ impl Method {
             | Self::Resources
             | Self::TakeImage
             | Self::ListBackups
+            | Self::Docker
             | Self::ReadBackup
             | Self::HoldAddresses
             | Self::RequestHistory

@@ -122,6 +122,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "shoal-queries",
         &[
+            "shoal-tree",
             "shoal-agent",
             "shoal-build",
             "shoal-volumes",

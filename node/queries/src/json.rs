@@ -1,7 +1,8 @@
 //! The adapter for the methods that version 0.1.0 sends as JSON text inside a frame: `Usage`,
 //! `Resources` and `Events`.
 //!
-//! Their bytes are frozen. A new question sends its own types, and needs nothing of this.
+//! Their bytes are frozen. A new question sends its own types, and needs nothing of this. Only
+//! `Docker` uses it too, because it passes the bodies of the API's routes on.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The questions that a manager asks a node, and the node's answers to them. There is no HTTP here.
+//! The questions that a manager asks a node, and the node's answers to them. It serves no HTTP.
 //!
 //! [`questions`] declares each question as a [`shoal_model::query::NodeQuery`], with its deadline
 //! and its bounds. The API sends them through [`shoal_transport::query::Nodes`]. [`Responder`]
@@ -12,6 +12,7 @@
 
 mod access_port;
 mod disk;
+pub mod docker;
 mod events;
 mod ingress;
 mod json;

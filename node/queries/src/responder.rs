@@ -7,7 +7,7 @@ use crate::questions::{
     ReadUsage, TEXT_LENGTH_MAX,
 };
 use crate::storage::Storage;
-use crate::{access_port, disk, events, log_stream, prune, usage};
+use crate::{access_port, disk, docker, events, log_stream, prune, usage};
 use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
 use shoal_history::audit::AuditLog;
@@ -102,6 +102,7 @@ impl OwnNode for Responder {
                 }))
             }
             Method::Resources => Box::pin(self.serve_resources(stream)),
+            Method::Docker => Box::pin(self.serve_docker(stream)),
             Method::ListBackups => {
                 Box::pin(answer::<ListBackups>(stream, shoal_volumes::list_backups))
             }
@@ -120,6 +121,13 @@ impl OwnNode for Responder {
 }
 
 impl Responder {
+    async fn serve_docker(&self, mut stream: RpcStream) -> Result<(), StreamError> {
+        let Some(request) = stream.recv::<String>().await? else { return Ok(()) };
+        let work = docker::serve(self.storage.engine.clone(), request);
+        let outcome = shoal_spawn::spawn_on(&self.runtime, work).await;
+        stream.reply(&outcome.unwrap_or_else(|_| Err(stopping()))).await
+    }
+
     async fn serve_resources(&self, mut stream: RpcStream) -> Result<(), StreamError> {
         let Some(request) = stream.recv::<String>().await? else { return Ok(()) };
         let work = shoal_spawn::spawn_on(&self.runtime, self.clone().resources(request));

@@ -53,12 +53,15 @@ fn root_every_json_answer_fits_the_openapi_document() {
         }
         // A restore answers with the same type as `survivor`. The stories of backups read their
         // list, and restore them. The story of platforms combines images. Providers, logins and
-        // links need an issuer or a user at the access port, as the stories of `team` have.
+        // links need an issuer or a user at the access port, as the stories of `team` have. The
+        // stories of moving in have a Docker to take images and secrets from.
         unchecked.retain(|route| !route.starts_with("post /login/"));
         let untried = [
             "delete /providers/{name}",
             "get /backups",
             "post /browser-links",
+            "post /docker-projects/{name}/image",
+            "post /docker-projects/{name}/secret",
             "post /images/combine",
             "post /providers",
             "post /providers/{name}/users",
@@ -170,6 +173,8 @@ fn calls_of_a_team<'a>() -> Vec<(&'a str, &'a str, &'a str, &'a str)> {
         ("get /allowances", "", "", ""),
         ("get /previews", "", "", ""),
         ("get /locked-stacks", "", "", ""),
+        ("post /stacks/{name}/existing-data", "shop", "", "{}"),
+        ("post /docker-projects/{name}/survey", "shop", "", "{}"),
         ("get /stacks", "", "", ""),
         ("post /audit/receivers", "", "", r#"{"URL":"http://127.0.0.1:9/audit"}"#),
         ("get /audit/status", "", "", ""),

@@ -141,6 +141,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::RaftMembers | Method::NetCheck | Method::Usage | Method::CheckIngress => {
             vec![frames!(())]
         }
+        Method::Docker => vec![frames!(r#"["shop",{"Survey":{}}]"#)],
         Method::Resources => {
             vec![frames!(r#"{"Prune":{"request":{"AllImages":true},"author":""}}"#)]
         }

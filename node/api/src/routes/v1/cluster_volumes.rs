@@ -125,12 +125,17 @@ async fn cancel(api: Api, call: V1) -> ApiResult<()> {
 async fn adopt(api: Api, call: V1<(), wire::Adoption>) -> ApiResult<()> {
     let wire::Adoption { id, node, from, node_is_off, force } = call.body;
     let id = operation_id(&id)?;
-    let (volume_id, name) = match find(&api, &call.name).await {
-        Ok(volume) => (volume.id, volume.name),
-        Err(err) if err.status() == StatusCode::NOT_FOUND => {
-            (VolumeId::from_bits(id.bits()), call.name)
+    // `NAME@NODE` with the node of the data makes a volume even if other nodes have that name.
+    let on_node = node.as_ref().and_then(|node| call.name.strip_suffix(&format!("@{node}")));
+    let (volume_id, name) = match (find(&api, &call.name).await, on_node) {
+        (Ok(volume), _) => (volume.id, volume.name),
+        (Err(err), Some(name)) if err.status().is_client_error() => {
+            (VolumeId::from_bits(id.bits()), name.to_owned())
         }
-        Err(err) => return Err(err),
+        (Err(err), _) if err.status() == StatusCode::NOT_FOUND => {
+            (VolumeId::from_bits(id.bits()), call.name.clone())
+        }
+        (Err(err), _) => return Err(err),
     };
     let data = match from.unwrap_or_else(|| name.clone()) {
         path if path.contains('/') => LocalData::Folder(path),

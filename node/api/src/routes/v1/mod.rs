@@ -13,6 +13,7 @@ mod cluster_volumes;
 mod dns_records;
 mod entrance;
 mod events;
+mod from_docker;
 mod gather;
 mod identities;
 mod ingress;
@@ -53,6 +54,7 @@ pub(super) fn routes() -> Vec<Route> {
         dns_records::routes,
         entrance::routes,
         events::routes,
+        from_docker::routes,
         identities::routes,
         ingress::routes,
         merged_logs::routes,

@@ -165,7 +165,7 @@ async fn prune(api: Api, call: V1<(), PruneNode>) -> ApiResult<NodePruned> {
     ask_named(&api, &call.name, &PruneDisk { request: call.body, author: api.author() }).await
 }
 
-fn known_nodes(api: &Api) -> ApiResult<Vec<Node>> {
+pub(super) fn known_nodes(api: &Api) -> ApiResult<Vec<Node>> {
     require_manager(api)?;
     let mut nodes = api.control.known_nodes();
     nodes.sort_by_cached_key(Node::display_name);
@@ -188,7 +188,11 @@ fn find(api: &Api, text: &str) -> ApiResult<Option<Node>> {
     Ok(Some(only_match("node", text, found.into_iter())?.clone()))
 }
 
-async fn ask_named<Q: NodeQuery>(api: &Api, name: &str, question: &Q) -> ApiResult<Q::Answer> {
+pub(super) async fn ask_named<Q: NodeQuery>(
+    api: &Api,
+    name: &str,
+    question: &Q,
+) -> ApiResult<Q::Answer> {
     let node_id = find(api, name)?.map(|node| node.id);
     let answer = api.control.nodes().ask(node_id, question).await;
     Ok(answer.map_err(|err| RpcError::new(err.code, format!("node `{name}`: {err}")))?)

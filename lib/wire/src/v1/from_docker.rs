@@ -1,0 +1,188 @@
+//! Moving a project in from the Docker daemons that run beside the nodes. `{name}` is the name of
+//! the Compose project or of the Swarm's stack, and of the stack that it becomes.
+//!
+//! Nodes also send these types to each other, so a field that is added needs a default.
+
+use super::endpoint::{Endpoint, Method};
+use crate::define::with_schema::{objects, words};
+use crate::docker::value::Base64;
+use std::collections::BTreeMap;
+
+pub const EXISTING_DATA: Endpoint<ExistingData, (), WantedVolumes> = Endpoint::new(
+    Method::Post,
+    "/stacks/{name}/existing-data",
+    "Asks the nodes for data, in Shoal or in Docker, that the new volumes of a stack would not get.",
+);
+pub const SURVEY: Endpoint<Vec<DockerSurvey>, (), SurveyRequest> = Endpoint::new(
+    Method::Post,
+    "/docker-projects/{name}/survey",
+    "Asks each node what its Docker has of a project.",
+);
+pub const TAKE_IMAGE: Endpoint<TakenImage, (), DockerImage> = Endpoint::new(
+    Method::Post,
+    "/docker-projects/{name}/image",
+    "Has a node copy an image from its Docker.",
+);
+pub const READ_SECRET: Endpoint<SecretContent, (), SecretPlace> = Endpoint::new(
+    Method::Post,
+    "/docker-projects/{name}/secret",
+    "Reads a secret or a config in a running container of a project.",
+);
+pub const STEP: Endpoint<(), (), MoveStep> = Endpoint::new(
+    Method::Post,
+    "/docker-projects/{name}/step",
+    "Has a node stop its part of a project, or start it again. Each step can be repeated.",
+);
+
+words! {
+    /// What the source of a mount is. `empty` and `folder` are folders on the node's own disks.
+    /// `device` is a volume that mounts a disk or a path. `system` is a socket, a device file or a
+    /// path of the operating system.
+    pub enum MountContent {
+        Empty = "empty",
+        Folder = "folder",
+        File = "file",
+        Device = "device",
+        Shared = "shared",
+        System = "system",
+    }
+
+    /// `save` notes on the node's disk how the project runs. `stop` ends services, so that no reboot
+    /// starts them. `hand_over` notes that the newest data is Shoal's from now on. `resume` starts
+    /// what was saved, and drops the note.
+    pub enum MoveAction { Save = "save", Stop = "stop", HandOver = "hand_over", Resume = "resume" }
+
+    /// Where data was found: in a folder, such as that of a Docker volume, or in a local volume of
+    /// Shoal. A `stamped_volume` is or was a volume of a cluster.
+    pub enum DataKind { Folder = "folder", Volume = "volume", StampedVolume = "stamped_volume" }
+}
+
+objects! {
+    /// The named volumes of a stack.
+    pub struct WantedVolumes { mounts: Vec<WantedVolume> }
+
+    /// One mount of a named volume.
+    pub struct WantedVolume {
+        name: String,
+        service: String,
+        target: String,
+        /// The absolute path of the project's folder that the volume stands for.
+        path: Option<String>,
+    }
+
+    /// What the nodes claim to have.
+    pub struct ExistingData {
+        found: Vec<UnadoptedData>,
+        /// The names of the nodes that gave no answer.
+        silent_nodes: Vec<String>,
+    }
+
+    /// Data that a volume gets only if it is adopted.
+    pub struct UnadoptedData {
+        volume: String,
+        node: String,
+        kind: DataKind,
+        /// The folder. Only an admin gets it.
+        path: Option<String>,
+        /// A container of Docker runs on it.
+        in_use: bool,
+    }
+
+    /// What a survey does besides listing the project.
+    pub struct SurveyRequest {
+        /// The folders whose sizes are wanted.
+        measure: Vec<String>,
+    }
+
+    /// What one node's Docker has of a project, or had before it was stopped for the move.
+    pub struct DockerSurvey {
+        #[serde(rename = "NodeID")]
+        node_id: String,
+        node: String,
+        /// Why the node or its Docker gave no answer.
+        error: Option<String>,
+        /// The machine's id in its Swarm, or empty.
+        swarm_node: String,
+        swarm_manager: bool,
+        containers: Vec<DockerContainer>,
+        /// Only a manager of the Swarm knows them.
+        services: Vec<SwarmService>,
+        /// The file that the step `save` has written.
+        saved_in: Option<String>,
+        /// The step `hand_over` was taken, and no container has started since.
+        handed_over: bool,
+        /// The bytes in each folder that was to be measured.
+        sizes: BTreeMap<String, u64>,
+        /// The room in Shoal's data root.
+        free_bytes: u64,
+    }
+
+    /// A container of a project.
+    pub struct DockerContainer {
+        #[serde(rename = "ID")]
+        id: String,
+        /// The name that its service has in a stack, such as `shop_db`.
+        service: String,
+        /// It is a task of a Swarm.
+        task: bool,
+        running: bool,
+        /// It runs, or did until the move stopped it.
+        was_running: bool,
+        started_at: String,
+        image: String,
+        #[serde(rename = "ImageID")]
+        image_id: String,
+        /// 0 if the node has taken the image already.
+        image_bytes: u64,
+        mounts: Vec<DockerMount>,
+    }
+
+    /// A volume or a bind of such a container.
+    pub struct DockerMount {
+        /// Null for a bind.
+        volume: Option<String>,
+        /// The path on the node.
+        source: String,
+        target: String,
+        writable: bool,
+        content: MountContent,
+        /// The running containers outside of the project that can write it.
+        other_writers: Vec<String>,
+    }
+
+    /// A service of a Swarm's stack.
+    pub struct SwarmService {
+        name: String,
+        /// The Swarm's ids of the machines on which it runs.
+        nodes: Vec<String>,
+        /// The path of each in the containers, by its name.
+        secrets: BTreeMap<String, String>,
+        configs: BTreeMap<String, String>,
+    }
+
+    /// An image in a node's Docker.
+    pub struct DockerImage {
+        node: String,
+        #[serde(rename = "ID")]
+        id: String,
+        /// It gets this name if it comes from no registry, and the name is free.
+        name: String,
+    }
+
+    /// What a service needs to run exactly that image.
+    pub struct TakenImage { digest: String, os: String, architecture: String }
+
+    /// A file in a running container.
+    pub struct SecretPlace { node: String, container: String, path: String }
+
+    /// The bytes of such a file.
+    pub struct SecretContent { data: Base64 }
+
+    /// One step of a move on one node.
+    pub struct MoveStep {
+        node: String,
+        action: MoveAction,
+        /// The services to stop.
+        services: Vec<String>,
+    }
+}

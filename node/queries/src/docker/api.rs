@@ -1,0 +1,174 @@
+//! Finds this machine's Docker daemon, and sends it requests. They name no version of the API,
+//! because no single one is taken by both old and new daemons.
+
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::{Bytes, Incoming};
+use hyper::{Method, Request, StatusCode, header};
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use shoal_engine::EngineError;
+use shoal_wire::docker::system::Version;
+use shoal_wire::docker::value::ErrorResponse;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+/// Docker's data root, unless it is configured.
+pub(super) const USUAL_ROOT: &str = "/var/lib/docker";
+const USUAL_SOCKET: &str = "/run/docker.sock";
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// How long Docker may take to list or inspect something.
+const READ_WAIT_MAX: Duration = Duration::from_secs(60);
+
+pub(super) type Result<T> = std::result::Result<T, DockerError>;
+
+/// Why a question about Docker has no answer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DockerError {
+    #[error("Docker does not run there: start it")]
+    Absent,
+    #[error("failed to talk to Docker")]
+    Exchange(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("Docker has refused `{path}`: {message}")]
+    Refused { path: String, status: StatusCode, message: String },
+    #[error("`{0}` is not a name or an id")]
+    Name(String),
+    #[error("failed to {verb} `{}`", path.display())]
+    File {
+        verb: &'static str,
+        path: PathBuf,
+        #[source]
+        err: io::Error,
+    },
+    #[error("Docker runs with `userns-remap`, so its files have other owners: move them by hand")]
+    Remapped,
+    #[error("container `{0}` of the project does not run: repeat the command")]
+    NotRunning(String),
+    #[error("Docker's containers of `{0}` do not end: see `docker ps` there")]
+    StillRunning(String),
+    #[error("Docker's archive of image `{0}` has no image for this machine")]
+    NoImage(String),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("its daemon is stopping")]
+    Stopping(#[from] tokio::task::JoinError),
+}
+
+impl DockerError {
+    pub(super) fn file(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |err| Self::File { verb, path: path.to_owned(), err }
+    }
+
+    pub(super) fn exchange(err: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::Exchange(Box::new(err))
+    }
+}
+
+/// A running Docker daemon.
+pub(super) struct Docker {
+    socket: PathBuf,
+}
+
+impl Docker {
+    /// `None` if none runs, or if it is Shoal under Docker's name.
+    pub(super) async fn find() -> Result<Option<Self>> {
+        let Some(socket) = shoal_spawn::spawn_blocking(socket).await? else { return Ok(None) };
+        let docker = Self { socket };
+        let version: Version = docker.get("/version").await?;
+        Ok((version.platform.name != "Shoal").then_some(docker))
+    }
+
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        decode(self.document(path).await?)
+    }
+
+    /// An answer with all of its fields, also those that Shoal does not know.
+    pub(super) async fn document(&self, path: &str) -> Result<Value> {
+        let reading = async { whole(self.send(Method::GET, path, Vec::new()).await?).await };
+        let bytes = timeout(READ_WAIT_MAX, reading).await.map_err(DockerError::exchange)??;
+        serde_json::from_slice(&bytes).map_err(DockerError::exchange)
+    }
+
+    pub(super) async fn post(&self, path: &str, body: Option<Value>) -> Result<()> {
+        let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
+        whole(self.send(Method::POST, path, body).await?).await.map(drop)
+    }
+
+    pub(super) async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Incoming> {
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, "docker")
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(Full::new(Bytes::from(body)))
+            .map_err(DockerError::exchange)?;
+        let stream = UnixStream::connect(&self.socket).await;
+        let stream = TokioIo::new(stream.map_err(DockerError::file("connect to", &self.socket))?);
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(stream).await.map_err(DockerError::exchange)?;
+        // The connection ends with the answer's body, which also gets its errors.
+        drop(shoal_spawn::spawn(connection));
+        let response = sender.send_request(request).await.map_err(DockerError::exchange)?;
+        let status = response.status();
+        if status < StatusCode::BAD_REQUEST {
+            return Ok(response.into_body());
+        }
+        let body = whole(response.into_body()).await?;
+        let ErrorResponse { message } = serde_json::from_slice(&body).unwrap_or_default();
+        Err(DockerError::Refused { path: path.to_owned(), status, message })
+    }
+}
+
+pub(super) fn decode<T: DeserializeOwned>(document: Value) -> Result<T> {
+    Ok(shoal_wire::go::decode(document).map_err(DockerError::exchange)?.value)
+}
+
+/// Turns a refusal with the `harmless` status into `None`.
+pub(super) fn unless<T>(harmless: StatusCode, answer: Result<T>) -> Result<Option<T>> {
+    match answer {
+        Err(DockerError::Refused { status, .. }) if status == harmless => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+/// Checks a name that becomes a part of a path.
+pub(super) fn segment(name: &str) -> Result<&str> {
+    let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.:".contains(it));
+    if is_valid { Ok(name) } else { Err(DockerError::Name(name.to_owned())) }
+}
+
+async fn whole(body: Incoming) -> Result<Bytes> {
+    let mut body = Limited::new(body, ANSWER_BYTES_MAX);
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend(frame.map_err(DockerError::Exchange)?.into_data().unwrap_or_default());
+    }
+    Ok(bytes.into())
+}
+
+/// The socket of a running `dockerd`. This looks for the process, because a connection to the
+/// socket would have systemd start a Docker that the user has stopped. Blocks.
+fn socket() -> Option<PathBuf> {
+    let own = PathBuf::from(format!("/proc/{}", std::process::id()));
+    let mut processes = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
+    let daemon = processes.find(|process| {
+        // Any user and any container can give a process that name.
+        let shares = |space: &str| {
+            fs::read_link(process.join(space)).ok() == fs::read_link(own.join(space)).ok()
+        };
+        fs::read(process.join("comm")).is_ok_and(|name| name == b"dockerd\n")
+            && process.symlink_metadata().is_ok_and(|it| it.is_dir() && it.uid() == 0)
+            && *process != own
+            && shares("ns/pid")
+            && shares("ns/net")
+    })?;
+    let arguments = fs::read_to_string(daemon.join("cmdline")).unwrap_or_default();
+    let mut named = arguments.split('\0').filter_map(|it| Some(it.split_once("unix://")?.1));
+    let named = named.find(|path| path.starts_with('/') && !path.ends_with("containerd.sock"));
+    Some(named.unwrap_or(USUAL_SOCKET).into())
+}

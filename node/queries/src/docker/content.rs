@@ -1,0 +1,81 @@
+//! Tells data from the other things that a container can mount.
+
+use super::api::{Docker, DockerError, Result, segment, unless};
+use super::objects::Volume;
+use hyper::StatusCode;
+use shoal_wire::v1::from_docker::MountContent;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Nothing below these is an application's data.
+const SYSTEM_TREES: [&str; 6] =
+    ["/proc", "/sys", "/dev", "/boot", "/usr/lib", "/usr/share/zoneinfo"];
+/// These are the system's, but a folder inside of them may be an application's.
+const SYSTEM_PATHS: [&str; 10] = [
+    "/",
+    "/etc",
+    "/etc/localtime",
+    "/etc/timezone",
+    "/run",
+    "/tmp",
+    "/usr",
+    "/var",
+    "/var/lib",
+    "/var/log",
+];
+/// The numbers that statfs(2) gives NFS, SMB, CIFS, SMB2 and Ceph.
+const NETWORK_FILE_SYSTEMS: [i128; 5] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400];
+/// The files that only keep an empty folder in a repository.
+const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+
+/// The path of a volume of Docker, and what is there. `None` if Docker has no such volume.
+pub(super) async fn of_volume(
+    docker: &Docker,
+    name: &str,
+) -> Result<Option<(String, MountContent)>> {
+    let path = format!("/volumes/{}", segment(name)?);
+    let found = unless(StatusCode::NOT_FOUND, docker.get::<Volume>(&path).await)?;
+    let Some(Volume { driver, mountpoint, options }) = found else { return Ok(None) };
+    let content = match options.get("device") {
+        _ if driver != "local" => MountContent::Shared,
+        Some(device) if device.contains(':') || device.starts_with("//") => MountContent::Shared,
+        Some(device) if device.starts_with('/') => MountContent::Device,
+        Some(_) => MountContent::System,
+        None => of_path(&mountpoint).await?,
+    };
+    Ok(Some((mountpoint, content)))
+}
+
+pub(super) async fn of_path(path: &str) -> Result<MountContent> {
+    let path = PathBuf::from(path);
+    shoal_spawn::blocking(move || match look(&path) {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(MountContent::Empty),
+        found => found.map_err(DockerError::file("read", &path)),
+    })
+    .await
+}
+
+fn look(path: &Path) -> io::Result<MountContent> {
+    let path = path.canonicalize()?;
+    let metadata = path.metadata()?;
+    if SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
+        || SYSTEM_PATHS.iter().any(|own| path == Path::new(own))
+        || !(metadata.is_dir() || metadata.is_file())
+    {
+        return Ok(MountContent::System);
+    }
+    let file_system = nix::sys::statfs::statfs(&path)?.filesystem_type();
+    if NETWORK_FILE_SYSTEMS.contains(&i128::from(file_system.0)) {
+        return Ok(MountContent::Shared);
+    }
+    if metadata.is_file() {
+        return Ok(MountContent::File);
+    }
+    for entry in path.read_dir()? {
+        let name = entry?.file_name();
+        if !PLACEHOLDERS.iter().any(|placeholder| name == *placeholder) {
+            return Ok(MountContent::Folder);
+        }
+    }
+    Ok(MountContent::Empty)
+}

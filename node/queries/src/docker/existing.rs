@@ -1,0 +1,72 @@
+//! Looks for data that a new volume would not get.
+
+use super::api::{Docker, Result, USUAL_ROOT, segment};
+use super::content;
+use super::objects::{Listed, service_of};
+use shoal_engine::EngineHandle;
+use shoal_wire::v1::from_docker::{DataKind, MountContent, UnadoptedData, WantedVolume};
+use std::collections::BTreeMap;
+
+pub(super) async fn find(
+    engine: &EngineHandle,
+    docker: Option<&Docker>,
+    project: &str,
+    wanted: &[WantedVolume],
+) -> Result<Vec<UnadoptedData>> {
+    let containers: Vec<Listed> = match docker {
+        Some(docker) => docker.get("/containers/json?all=1").await?,
+        None => Vec::new(),
+    };
+    let mut found = Vec::new();
+    for volume in wanted {
+        let data = UnadoptedData { volume: volume.name.clone(), ..UnadoptedData::default() };
+        let local = engine.volume_local(&volume.name).await?.filter(|local| local.is_on_disk);
+        if let Some(local) = &local
+            && content::of_path(&local.data.to_string_lossy()).await? == MountContent::Folder
+        {
+            let kind =
+                if local.stamp.is_some() { DataKind::StampedVolume } else { DataKind::Volume };
+            found.push(UnadoptedData { kind, ..data.clone() });
+        }
+        for (path, in_use) in folders(docker, &containers, project, volume).await? {
+            if content::of_path(&path).await? == MountContent::Folder {
+                found.push(UnadoptedData { path: Some(path), in_use, ..data.clone() });
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The places where Docker would have the volume's data, each with whether the project runs on it.
+async fn folders(
+    docker: Option<&Docker>,
+    containers: &[Listed],
+    project: &str,
+    volume: &WantedVolume,
+) -> Result<BTreeMap<String, bool>> {
+    let mut folders = BTreeMap::new();
+    folders.extend(volume.path.clone().map(|path| (path, false)));
+    folders.extend(path_of(docker, &volume.name).await?.map(|path| (path, false)));
+    for container in containers {
+        let is_own = service_of(&container.labels, project).as_ref() == Some(&volume.service);
+        let target = volume.target.trim_end_matches('/');
+        let mount = container.mounts.iter().find(|mount| is_own && mount.destination == target);
+        let path = match mount {
+            Some(mount) if mount.name.is_empty() => Some(mount.source.clone()),
+            Some(mount) => path_of(docker, &mount.name).await?,
+            None => None,
+        };
+        if let Some(path) = path {
+            *folders.entry(path).or_default() |= container.is_running();
+        }
+    }
+    Ok(folders)
+}
+
+/// A Docker that does not run can't be asked, but its volumes are probably in the usual place.
+async fn path_of(docker: Option<&Docker>, name: &str) -> Result<Option<String>> {
+    match docker {
+        Some(docker) => Ok(content::of_volume(docker, name).await?.map(|(path, _)| path)),
+        None => Ok(Some(format!("{USUAL_ROOT}/volumes/{}/_data", segment(name)?))),
+    }
+}

@@ -1,0 +1,62 @@
+//! The Docker daemon beside this node: what it has of a project, and the steps that move the
+//! project in. See docs/guides/from-docker.md.
+//!
+//! Nothing here removes a volume, an image or a container of Compose, or starts a Docker that is
+//! stopped. A step that has begun runs to its end, even if its caller gives up.
+
+mod api;
+mod content;
+mod existing;
+mod objects;
+mod project;
+mod question;
+mod steps;
+mod swarm_port;
+
+pub use question::{AskDocker, DockerRequest};
+pub use swarm_port::{is_in_swarm, is_in_swarm_blocking};
+
+use crate::json;
+use api::{Docker, DockerError};
+use shoal_engine::EngineHandle;
+use shoal_model::error::chain;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use tokio::sync::Mutex;
+
+/// Held during a step, so that a repeated command waits for the step of the one that was killed.
+static STEPPING: Mutex<()> = Mutex::const_new(());
+
+pub(crate) async fn serve(engine: EngineHandle, request: String) -> Result<String, RpcError> {
+    let (project, request): (String, DockerRequest) = json::read(&request)?;
+    let answer = answer(&engine, &project, request).await;
+    answer.map_err(|err| RpcError::new(ErrorCode::FailedPrecondition, chain(&err)))
+}
+
+async fn answer(
+    engine: &EngineHandle,
+    project: &str,
+    request: DockerRequest,
+) -> Result<String, DockerError> {
+    api::segment(project)?;
+    Ok(match (request, Docker::find().await?) {
+        (DockerRequest::ExistingData(wanted), docker) => {
+            json::write(&existing::find(engine, docker.as_ref(), project, &wanted.mounts).await?)
+        }
+        (DockerRequest::Survey(request), docker) => {
+            drop(STEPPING.lock().await);
+            json::write(&project::survey(engine, docker.as_ref(), project, request).await?)
+        }
+        (_, None) => return Err(DockerError::Absent),
+        (DockerRequest::TakeImage(image), Some(docker)) => {
+            json::write(&steps::take_image(engine, &docker, &image).await?)
+        }
+        (DockerRequest::ReadSecret(place), Some(docker)) => {
+            json::write(&steps::read_secret(&docker, project, place).await?)
+        }
+        (DockerRequest::Step(step), Some(docker)) => {
+            let _turn = STEPPING.lock().await;
+            steps::take(engine, &docker, project, &step).await?;
+            json::write(&())
+        }
+    })
+}

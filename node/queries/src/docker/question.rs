@@ -1,0 +1,68 @@
+//! The questions about a node's Docker, which share one method.
+
+use crate::json;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use shoal_model::query::NodeQuery;
+use shoal_model::rpc::{Method, RpcError};
+use shoal_wire::v1::from_docker::{
+    DockerImage, MoveStep, SecretPlace, SurveyRequest, WantedVolumes,
+};
+use std::marker::PhantomData;
+use std::time::Duration;
+
+/// The deadline for the look that an ordinary deployment waits for.
+const LOOK_DEADLINE: Duration = Duration::from_secs(15);
+/// The deadline for work that copies an image, visits every file, or waits for a database to end.
+const WORK_DEADLINE: Duration = Duration::from_mins(60);
+
+/// The body of one of the routes in [`shoal_wire::v1::from_docker`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum DockerRequest {
+    ExistingData(WantedVolumes),
+    Survey(SurveyRequest),
+    TakeImage(DockerImage),
+    ReadSecret(SecretPlace),
+    Step(MoveStep),
+}
+
+/// Passes such a request on to a node, whose part of the route's answer is an `A`.
+#[derive(Debug)]
+pub struct AskDocker<A> {
+    project: String,
+    request: DockerRequest,
+    answer: PhantomData<fn() -> A>,
+}
+
+impl<A> AskDocker<A> {
+    /// A question about the Compose project or the Swarm's stack with this name.
+    pub fn new(project: String, request: DockerRequest) -> Self {
+        Self { project, request, answer: PhantomData }
+    }
+}
+
+impl<A: DeserializeOwned + Send + 'static> NodeQuery for AskDocker<A> {
+    const METHOD: Method = Method::Docker;
+    const IS_REPEATABLE: bool = false;
+    type Request = String;
+    type Frame = String;
+    type Answer = A;
+
+    fn deadline(&self) -> Duration {
+        let is_look = matches!(self.request, DockerRequest::ExistingData(_));
+        if is_look { LOOK_DEADLINE } else { WORK_DEADLINE }
+    }
+
+    fn asks_down_node(&self) -> bool {
+        false
+    }
+
+    fn request(&self) -> Self::Request {
+        json::write(&(&self.project, &self.request))
+    }
+
+    /// Paths must stay exact, so the client escapes them where it shows them.
+    fn check(&self, text: Self::Frame) -> Result<A, RpcError> {
+        json::read_resources(&text)
+    }
+}

@@ -1,0 +1,216 @@
+//! Takes a project's images and secrets, stops it, and starts it again.
+
+use super::api::{Docker, DockerError, Result, segment, unless};
+use super::objects::{Image, Inspected, Listed, RestartPolicy, SwarmNode, is_task, service_of};
+use super::project::{Project, SavedService, file_of};
+use futures_util::{TryStreamExt as _, future};
+use http_body_util::BodyExt as _;
+use hyper::{Method, StatusCode};
+use serde_json::{Value, json};
+use shoal_engine::EngineHandle;
+use shoal_image::ProgressSink;
+use shoal_model::reference::Reference;
+use shoal_wire::docker::value::Base64;
+use shoal_wire::v1::from_docker::{
+    DockerContainer, DockerImage, MoveAction, MoveStep, SecretContent, SecretPlace, TakenImage,
+};
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tokio_util::io::StreamReader;
+
+/// The repository in which taken images have a tag. Under their own names they would hide the
+/// registry's newer images from every later deployment.
+const TAKEN_IMAGES: &str = "docker.invalid/taken";
+const SECRET_BYTES_MAX: u64 = 1 << 20;
+/// The time to end for a container that can write data and sets none. Docker's 10 s are too few for
+/// a large database.
+const WRITER_GRACE_S: i64 = 60;
+const END_WAIT_MAX: Duration = Duration::from_mins(30);
+const END_PERIOD: Duration = Duration::from_millis(100);
+/// The length of the name that Docker gives an anonymous volume.
+const ANONYMOUS_NAME_CHARS: usize = 64;
+
+pub(super) async fn take_image(
+    engine: &EngineHandle,
+    docker: &Docker,
+    image: &DockerImage,
+) -> Result<TakenImage> {
+    let id = segment(&image.id)?;
+    let missing = || DockerError::NoImage(image.name.clone());
+    let tag = format!("{TAKEN_IMAGES}:{:.32}", id.trim_start_matches("sha256:"));
+    if engine.image_inspect(&tag).is_err() {
+        let found: Image = docker.get(&format!("/images/{id}/json")).await?;
+        let body = docker.send(Method::GET, &format!("/images/{id}/get"), Vec::new()).await?;
+        let tar: Box<dyn tokio::io::AsyncRead + Send + Unpin> =
+            Box::new(StreamReader::new(body.into_data_stream().map_err(io::Error::other)));
+        let loaded = engine.image_load(tar, Vec::new(), ProgressSink::none()).await?;
+        let own = loaded.first().ok_or_else(missing)?.image.id.to_string();
+        let is_free = !image.name.contains('@') && engine.image_inspect(&image.name).is_err();
+        if found.repo_digests.is_empty() && is_free {
+            engine.image_tag(&own, &image.name).await?;
+        }
+        engine.image_tag(&own, &tag).await?;
+    }
+    let name = Reference::parse(&tag).map_err(|_| DockerError::Name(tag.clone()))?;
+    let store = engine.image_store().clone();
+    let held = shoal_spawn::spawn_blocking(move || store.made_here(&name)).await?;
+    let pin = held.ok_or_else(missing)?.pin;
+    // A placement names no variant.
+    let architecture = pin.platform.architecture.split('/').next().unwrap_or_default().to_owned();
+    Ok(TakenImage { digest: pin.digest.to_string(), os: pin.platform.os, architecture })
+}
+
+/// Docker's API gives no secret, and `docker cp` gives an empty file. The container's own view of
+/// its files has it, and needs no program in the image.
+pub(super) async fn read_secret(
+    docker: &Docker,
+    project: &str,
+    place: SecretPlace,
+) -> Result<SecretContent> {
+    let path = format!("/containers/{}/json", segment(&place.container)?);
+    let found: Inspected = docker.get(&path).await?;
+    if !found.state.running || service_of(&found.config.labels, project).is_none() {
+        return Err(DockerError::NotRunning(place.container));
+    }
+    let root = format!("/proc/{}/root", found.state.pid);
+    shoal_spawn::blocking(move || {
+        let path = Path::new(&place.path);
+        let read = shoal_tree::Root::open(Path::new(&root))
+            .and_then(|root| root.read(path, SECRET_BYTES_MAX))
+            .and_then(|data| data.ok_or_else(|| io::ErrorKind::NotFound.into()));
+        Ok(SecretContent { data: Base64(read.map_err(DockerError::file("read", path))?) })
+    })
+    .await
+}
+
+pub(super) async fn take(
+    engine: &EngineHandle,
+    docker: &Docker,
+    name: &str,
+    step: &MoveStep,
+) -> Result<()> {
+    let file = file_of(engine, name);
+    match step.action {
+        MoveAction::Save | MoveAction::HandOver => {
+            let mut project = Project::read(docker, name, &file).await?;
+            project.is_handed_over = step.action == MoveAction::HandOver;
+            for container in &project.containers {
+                keep_anonymous_volumes(docker, container).await?;
+            }
+            project.save(&file).await
+        }
+        MoveAction::Stop => stop(docker, name, &Project::saved(&file)?, &step.services).await,
+        MoveAction::Resume if !file.exists() => Ok(()),
+        MoveAction::Resume => {
+            resume(docker, Project::saved(&file)?).await?;
+            std::fs::remove_file(&file).map_err(DockerError::file("remove", &file))
+        }
+    }
+}
+
+/// Swarm deletes a task's anonymous volumes with its service, unless another container has them.
+/// This makes such a container, which is never started.
+async fn keep_anonymous_volumes(docker: &Docker, container: &DockerContainer) -> Result<()> {
+    let binds = container.mounts.iter().filter_map(|mount| {
+        let name = mount.volume.as_ref().filter(|name| name.len() == ANONYMOUS_NAME_CHARS)?;
+        Some(format!("{name}:{}:nocopy", mount.target))
+    });
+    let binds: Vec<_> = binds.collect();
+    if !container.task || binds.is_empty() {
+        return Ok(());
+    }
+    let host = json!({ "Binds": binds, "NetworkMode": "none" });
+    let body = json!({ "Image": container.image_id, "Entrypoint": ["true"], "HostConfig": host });
+    let path =
+        format!("/containers/create?name={}.volumes.{:.12}", container.service, container.id);
+    unless(StatusCode::CONFLICT, docker.post(&path, Some(body)).await).map(drop)
+}
+
+async fn stop(docker: &Docker, name: &str, saved: &Project, services: &[String]) -> Result<()> {
+    // A service without replicas would keep its ports, and a global one can't be scaled.
+    for service in services {
+        if saved.services.get(service).is_some_and(|saved| !is_job(&saved.spec)) {
+            let path = format!("/services/{service}");
+            unless(StatusCode::NOT_FOUND, docker.send(Method::DELETE, &path, Vec::new()).await)?;
+        }
+    }
+    let began = Instant::now();
+    while began.elapsed() < END_WAIT_MAX {
+        let mut own: Vec<Listed> = docker.get("/containers/json?all=1").await?;
+        own.retain(|it| service_of(&it.labels, name).is_some_and(|it| services.contains(&it)));
+        let mut stops = Vec::new();
+        for container in &own {
+            if !is_task(&container.labels) {
+                stops.push(stop_container(docker, &container.id));
+            }
+        }
+        future::join_all(stops).await.into_iter().collect::<Result<()>>()?;
+        if !own.iter().any(|container| is_task(&container.labels) && container.is_running()) {
+            return Ok(());
+        }
+        tokio::time::sleep(END_PERIOD).await;
+    }
+    Err(DockerError::StillRunning(services.join(", ")))
+}
+
+/// Docker answers when the container has ended.
+async fn stop_container(docker: &Docker, id: &str) -> Result<()> {
+    let found: Inspected = docker.get(&format!("/containers/{id}/json")).await?;
+    if found.host_config.restart_policy.restarts() {
+        let never = RestartPolicy { name: "no".to_owned(), maximum_retry_count: 0 };
+        set_restart_policy(docker, id, &never).await?;
+    }
+    let mut path = format!("/containers/{id}/stop");
+    if found.config.stop_timeout.is_none() && found.mounts.iter().any(|mount| mount.is_writable) {
+        path.push_str(&format!("?t={WRITER_GRACE_S}"));
+    }
+    docker.post(&path, None).await
+}
+
+async fn set_restart_policy(docker: &Docker, id: &str, policy: &RestartPolicy) -> Result<()> {
+    docker.post(&format!("/containers/{id}/update"), Some(json!({ "RestartPolicy": policy }))).await
+}
+
+/// Starts all that can be started, in the order of the last start, and returns the first error.
+async fn resume(docker: &Docker, mut saved: Project) -> Result<()> {
+    let mut outcomes = Vec::new();
+    saved.containers.retain(|container| !container.task);
+    saved.containers.sort_by(|a, b| a.started_at.cmp(&b.started_at));
+    for DockerContainer { id, was_running, .. } in &saved.containers {
+        if let Some(policy) = saved.restart_policies.get(id) {
+            outcomes.push(set_restart_policy(docker, id, policy).await);
+        }
+        if *was_running {
+            outcomes.push(docker.post(&format!("/containers/{id}/start"), None).await);
+        }
+    }
+    for (name, service) in saved.services {
+        let present = docker.document(&format!("/services/{name}")).await;
+        if unless(StatusCode::NOT_FOUND, present)?.is_none() && !is_job(&service.spec) {
+            let nodes: Vec<SwarmNode> = docker.get("/nodes").await?;
+            outcomes
+                .push(docker.post("/services/create", Some(with_its_data(service, &nodes))).await);
+        }
+    }
+    outcomes.into_iter().collect()
+}
+
+/// A job stays in its Swarm, because creating it again would run it again.
+fn is_job(spec: &Value) -> bool {
+    ["/Mode/ReplicatedJob", "/Mode/GlobalJob"].iter().any(|mode| spec.pointer(mode).is_some())
+}
+
+/// The spec of a service that is created again. Swarm would start it on any machine, with empty
+/// volumes, so one with mounts is kept off the machines on which it did not run.
+fn with_its_data(service: SavedService, nodes: &[SwarmNode]) -> Value {
+    let SavedService { summary, mut spec } = service;
+    if spec.pointer("/TaskTemplate/ContainerSpec/Mounts").is_some() && !summary.nodes.is_empty() {
+        let constraints = &mut spec["TaskTemplate"]["Placement"]["Constraints"];
+        let mut all = constraints.as_array().cloned().unwrap_or_default();
+        let others = nodes.iter().filter(|node| !summary.nodes.contains(&node.id));
+        all.extend(others.map(|node| Value::from(format!("node.id!={}", node.id))));
+        *constraints = all.into();
+    }
+    spec
+}
