@@ -1,7 +1,7 @@
 //! What the daemon would find if it started now, for `shoal doctor`. Nothing is changed.
 
 use crate::config::{Config, Invocation};
-use crate::linux::{default_mesh_port, disk_shortage, docker_is_in_swarm};
+use crate::linux::{default_mesh_port, disk_shortage};
 use crate::options::{DaemonOptions, Program};
 use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
 use shoal_model::node::DiskShortage;
@@ -43,7 +43,10 @@ pub fn preflight(data_root: Option<&Path>) -> Preflight {
     let data_root = data_root.unwrap_or(&options.engine.data_root).to_owned();
     let at = |port| SocketAddr::new(options.listen.ip(), port);
     let bulk = options.bulk_port.unwrap_or(options.listen.port().saturating_add(1));
-    let mesh = options.wireguard_port.unwrap_or_else(|| default_mesh_port(DEFAULT_DATA_PATH_PORT));
+    let docker_is_in_swarm = shoal_queries::docker::is_in_swarm_blocking(&data_root);
+    let mesh = options
+        .wireguard_port
+        .unwrap_or_else(|| default_mesh_port(DEFAULT_DATA_PATH_PORT, docker_is_in_swarm));
     let nearest = data_root.ancestors().find(|dir| dir.exists()).unwrap_or(&data_root);
     // If the data root is closed to this user, assume that it is in use, so that its ports cause no
     // false alarm.
@@ -54,7 +57,7 @@ pub fn preflight(data_root: Option<&Path>) -> Preflight {
         has_run: may_have("engine-id"),
         is_member: may_have("node.json"),
         ports: [("listen", options.listen), ("bulk-port", at(bulk)), ("wireguard-port", at(mesh))],
-        docker_is_in_swarm: docker_is_in_swarm(),
+        docker_is_in_swarm,
         data_root,
     }
 }

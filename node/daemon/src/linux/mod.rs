@@ -17,7 +17,5 @@ pub(crate) use bulk_port::ThisNode;
 pub(crate) use disk::{DiskWatch, disk_shortage};
 pub(crate) use machine::LinuxMachine;
 pub(crate) use memory::MemoryWatch;
-pub(crate) use overlay::{
-    OverlaySettings, default_mesh_port, docker_is_in_swarm, release_floating,
-};
+pub(crate) use overlay::{OverlaySettings, default_mesh_port, release_floating};
 pub(crate) use proxy::{QueriedProxy, proxy_handle, request_source};

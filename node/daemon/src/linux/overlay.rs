@@ -40,8 +40,6 @@ use tokio::time::MissedTickBehavior;
 const ROUTES_PERIOD: Duration = Duration::from_secs(30);
 /// Longest time for one manager to answer a request for addresses.
 const ATTACH_DEADLINE: Duration = Duration::from_secs(5);
-/// Exists while this machine's Docker is in a swarm, whether it runs or not.
-const DOCKER_SWARM_STATE: &str = "/var/lib/docker/swarm/docker-state.json";
 
 /// Overlay settings from the daemon's command line.
 #[derive(Clone)]
@@ -69,8 +67,12 @@ impl OverlaySettings {
         }
     }
 
-    fn options(&self, place: MeshPlace, engine: &EngineHandle) -> OverlayOptions {
+    async fn options(&self, place: MeshPlace, engine: &EngineHandle) -> OverlayOptions {
         let MeshPlace { node_id, cluster_id, addr: mesh, daemon_ports } = place;
+        let wireguard_port = match self.wireguard_port {
+            Some(port) => port,
+            None => beside_docker(mesh.port(), &self.data_root).await,
+        };
         OverlayOptions {
             instance: self.instance.clone(),
             node_id,
@@ -79,7 +81,7 @@ impl OverlaySettings {
             run_root: self.run_root.clone(),
             exe: self.exe.clone(),
             wireguard: self.wireguard,
-            wireguard_port: self.wireguard_port.unwrap_or_else(|| beside_docker(mesh.port())),
+            wireguard_port,
             advertise: mesh.ip(),
             spare_ports: if self.wireguard_port.is_some() { 0 } else { MEMBERS_MAX.into() },
             daemon_ports,
@@ -102,7 +104,7 @@ impl OverlaySettings {
             ingress: handle.clone().map(|overlay| Arc::new(Ingress::new(overlay, proxy))),
             handle,
         };
-        let started = OverlayHandle::start(self.options(place, engine)).await;
+        let started = OverlayHandle::start(self.options(place, engine).await).await;
         let overlay = match started {
             Ok(overlay) => overlay,
             Err(err) => {
@@ -151,19 +153,15 @@ pub(crate) async fn release_floating(floating: &FloatingHandle) {
     }
 }
 
-pub(crate) fn docker_is_in_swarm() -> bool {
-    Path::new(DOCKER_SWARM_STATE).exists()
-}
-
 /// Avoids Swarm's port if Docker is in a swarm. After a reboot Docker may start later, and it can't
 /// use another port.
-pub(crate) fn default_mesh_port(port: u16) -> u16 {
-    if port == DEFAULT_DATA_PATH_PORT && docker_is_in_swarm() { port + 1 } else { port }
+pub(crate) fn default_mesh_port(port: u16, docker_is_in_swarm: bool) -> u16 {
+    if port == DEFAULT_DATA_PATH_PORT && docker_is_in_swarm { port + 1 } else { port }
 }
 
 /// Like [`default_mesh_port`], with a warning if that is not the cluster's `port`.
-fn beside_docker(port: u16) -> u16 {
-    let next = default_mesh_port(port);
+async fn beside_docker(port: u16, data_root: &Path) -> u16 {
+    let next = default_mesh_port(port, shoal_queries::docker::is_in_swarm(data_root).await);
     if next == port {
         return port;
     }
