@@ -45,6 +45,9 @@ pub(crate) enum StackCommand {
         /// Do not wait for the tasks to end
         #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
         detach: Option<bool>,
+        /// Then start what `deploy --from-docker` has stopped, with the data that Docker had
+        #[arg(long, conflicts_with = "detach")]
+        back_to_docker: bool,
         #[arg(required = true, value_name = "STACK")]
         stacks: Vec<String>,
     },
@@ -182,7 +185,7 @@ pub(crate) struct DecisionArgs {
     pub(crate) stack: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct FileFlags {
     /// A Compose file, or - for standard input; later files override earlier ones (default:
     /// $COMPOSE_FILE, or compose.yaml and its override)
@@ -212,7 +215,7 @@ pub(crate) struct ConfigArgs {
     pub(crate) skip_interpolation: bool,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct DeployArgs {
     #[command(flatten)]
     pub(crate) files: FileFlags,
@@ -240,6 +243,13 @@ pub(crate) struct DeployArgs {
     /// deployment, such as 3d
     #[arg(long, value_name = "DURATION")]
     pub(crate) expires: Option<String>,
+    /// Take the project over from Compose or Swarm on the nodes: stop its containers, and deploy
+    /// it with their images, secrets and a copy of their data
+    #[arg(long, conflicts_with_all = ["canary", "expires", "detach"])]
+    pub(crate) from_docker: bool,
+    /// Don't ask before starting without data that a node has, in Shoal or in Docker
+    #[arg(long)]
+    pub(crate) ignore_existing_data: bool,
     /// Print the log of each build while it runs, and not only if it fails
     #[arg(long, conflicts_with = "quiet")]
     pub(crate) verbose: bool,
@@ -252,7 +262,7 @@ pub(crate) struct DeployArgs {
 }
 
 // What a deployment and a rollback have in common.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct WaitFlags {
     /// Remove the services, secrets and configs that the stack no longer has
     #[arg(long)]

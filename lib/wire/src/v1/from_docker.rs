@@ -47,7 +47,7 @@ words! {
         System = "system",
     }
 
-    /// `save` notes on the node's disk how the project runs. `stop` ends services, so that no reboot
+    /// `save` notes on the node how the project runs. `stop` ends services, so that no reboot
     /// starts them. `hand_over` notes that the newest data is Shoal's from now on. `resume` starts
     /// what was saved, and drops the note.
     pub enum MoveAction { Save = "save", Stop = "stop", HandOver = "hand_over", Resume = "resume" }
@@ -128,7 +128,10 @@ objects! {
         running: bool,
         /// It runs, or did until the move stopped it.
         was_running: bool,
+        /// Docker no longer has it.
+        removed: bool,
         started_at: String,
+        hostname: String,
         image: String,
         #[serde(rename = "ImageID")]
         image_id: String,
@@ -141,11 +144,13 @@ objects! {
     pub struct DockerMount {
         /// Null for a bind.
         volume: Option<String>,
-        /// The path on the node.
+        /// The path on the node. It is empty if the volume was removed.
         source: String,
         target: String,
         writable: bool,
         content: MountContent,
+        /// It has data under the container's host name, as RabbitMQ's has.
+        needs_hostname: bool,
         /// The running containers outside of the project that can write it.
         other_writers: Vec<String>,
     }

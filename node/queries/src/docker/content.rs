@@ -3,26 +3,13 @@
 use super::api::{Docker, DockerError, Result, segment, unless};
 use super::objects::Volume;
 use hyper::StatusCode;
+use shoal_model::host_path::is_of_system;
 use shoal_wire::v1::from_docker::MountContent;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Nothing below these is an application's data.
-const SYSTEM_TREES: [&str; 6] =
-    ["/proc", "/sys", "/dev", "/boot", "/usr/lib", "/usr/share/zoneinfo"];
-/// These are the system's, but a folder inside of them may be an application's.
-const SYSTEM_PATHS: [&str; 10] = [
-    "/",
-    "/etc",
-    "/etc/localtime",
-    "/etc/timezone",
-    "/run",
-    "/tmp",
-    "/usr",
-    "/var",
-    "/var/lib",
-    "/var/log",
-];
+/// The entries of one folder among which a host name is looked for.
+const ENTRIES_MAX: usize = 100;
 /// The numbers that statfs(2) gives NFS, SMB, CIFS, SMB2 and Ceph.
 const NETWORK_FILE_SYSTEMS: [i128; 5] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400];
 /// The files that only keep an empty folder in a repository.
@@ -55,13 +42,24 @@ pub(super) async fn of_path(path: &str) -> Result<MountContent> {
     .await
 }
 
+/// Whether the first two levels of a folder have a name such as `rabbit@HOSTNAME`. Under another
+/// host name, such a program starts empty beside its data.
+pub(super) async fn needs_hostname(folder: &str, hostname: &str) -> Result<bool> {
+    let (folder, ending) = (PathBuf::from(folder), format!("@{hostname}"));
+    let entries = |dir: PathBuf| {
+        dir.read_dir().into_iter().flatten().flatten().take(ENTRIES_MAX).map(|entry| entry.path())
+    };
+    let looking = shoal_spawn::spawn_blocking(move || {
+        let mut all = entries(folder).flat_map(|path| entries(path.clone()).chain([path]));
+        all.any(|path| path.to_string_lossy().ends_with(&ending))
+    });
+    Ok(looking.await?)
+}
+
 fn look(path: &Path) -> io::Result<MountContent> {
     let path = path.canonicalize()?;
     let metadata = path.metadata()?;
-    if SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
-        || SYSTEM_PATHS.iter().any(|own| path == Path::new(own))
-        || !(metadata.is_dir() || metadata.is_file())
-    {
+    if is_of_system(&path.to_string_lossy()) || !(metadata.is_dir() || metadata.is_file()) {
         return Ok(MountContent::System);
     }
     let file_system = nix::sys::statfs::statfs(&path)?.filesystem_type();

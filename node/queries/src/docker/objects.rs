@@ -32,7 +32,7 @@ answers! {
         mounts: Vec<Mount>,
     }
     RunState { running: bool, pid: u32, started_at: String }
-    ContainerConfig { image: String, labels: Labels, stop_timeout: Option<i64> }
+    ContainerConfig { hostname: String, image: String, labels: Labels, stop_timeout: Option<i64> }
     HostConfig { restart_policy: RestartPolicy }
     RestartPolicy { name: String, maximum_retry_count: i64 }
     Mount {

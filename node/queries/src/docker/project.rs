@@ -14,7 +14,7 @@ use shoal_atomic_file::{Durability, state, sync_dir};
 use shoal_engine::{EngineHandle, tree_bytes};
 use shoal_model::netstate::STACK_LABEL;
 use shoal_wire::v1::from_docker::{
-    DockerContainer, DockerMount, DockerSurvey, SurveyRequest, SwarmService,
+    DockerContainer, DockerMount, DockerSurvey, MountContent, SurveyRequest, SwarmService,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -70,6 +70,8 @@ pub(super) async fn survey(
         }
         for mount in &mut container.mounts {
             look_at(docker, mount, &strangers).await?;
+            mount.needs_hostname = mount.content == MountContent::Folder
+                && content::needs_hostname(&mount.source, &container.hostname).await?;
         }
     }
     let mut sizes = BTreeMap::new();
@@ -101,7 +103,8 @@ async fn look_at(docker: &Docker, mount: &mut DockerMount, strangers: &[Listed])
         None => mount.content = content::of_path(&mount.source).await?,
     }
     let writes = |other: &Mount| {
-        let is_inside = Path::new(&other.source).starts_with(&mount.source);
+        let is_inside =
+            !mount.source.is_empty() && Path::new(&other.source).starts_with(&mount.source);
         other.is_writable && (is_inside || mount.volume.as_ref() == Some(&other.name))
     };
     let writers = strangers.iter().filter(|other| other.mounts.iter().any(writes));
@@ -154,7 +157,9 @@ impl Project {
             task: is_task(&config.labels),
             running: state.running,
             was_running: state.running,
+            removed: false,
             started_at: state.started_at,
+            hostname: config.hostname,
             image: config.image,
             image_id: image,
             image_bytes: 0,
@@ -175,7 +180,7 @@ impl Project {
         for before in saved.containers {
             let is_gone = self.containers.iter().all(|container| container.id != before.id);
             if is_gone && !renewed.contains(&before.service) {
-                self.containers.push(DockerContainer { running: false, ..before });
+                self.containers.push(DockerContainer { running: false, removed: true, ..before });
             }
         }
         saved.restart_policies.extend(self.restart_policies);

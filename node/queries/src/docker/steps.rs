@@ -175,7 +175,7 @@ async fn set_restart_policy(docker: &Docker, id: &str, policy: &RestartPolicy) -
 /// Starts all that can be started, in the order of the last start, and returns the first error.
 async fn resume(docker: &Docker, mut saved: Project) -> Result<()> {
     let mut outcomes = Vec::new();
-    saved.containers.retain(|container| !container.task);
+    saved.containers.retain(|container| !container.task && !container.removed);
     saved.containers.sort_by(|a, b| a.started_at.cmp(&b.started_at));
     for DockerContainer { id, was_running, .. } in &saved.containers {
         if let Some(policy) = saved.restart_policies.get(id) {

@@ -12,7 +12,7 @@ const ROOT_NOTE: &str = "docker-root";
 const SWARM_STATE: &str = "swarm/docker-state.json";
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Asks Docker. After a reboot it may start later than Shoal, so this notes where it keeps its state.
+/// Asks Docker. After a reboot it may start later than Shoal, so this notes where its state is.
 pub async fn is_in_swarm(data_root: &Path) -> bool {
     let info = ask().await;
     if let Some(info) = &info {

@@ -5,6 +5,7 @@ use super::builds::DueBuild;
 use super::files::{self, Loaded};
 use super::objects::warn;
 use super::{builds, exposure, image_names, images, readiness, release, rights, summary, watch};
+use super::{existing_data, from_docker};
 use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
@@ -43,6 +44,13 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     if let Some(text) = &args.promote_after {
         set_promotion(&mut loaded.stack, text)?;
     }
+    if args.from_docker {
+        let deploy = async |args: &DeployArgs, loaded: Loaded| {
+            let options = DeployOptions { plan: args.wait.plan, eager: false, ..options.clone() };
+            Box::pin(carry_out(client, args, loaded, options)).await
+        };
+        return Box::pin(from_docker::move_in(client, args, loaded, deploy)).await;
+    }
     match carry_out(client, args, loaded, options).await {
         Err(error) if error.code() == Some(ErrorCode::PermissionDenied) => {
             Err(missing_role(client, &name).await.unwrap_or(error))
@@ -68,10 +76,11 @@ async fn carry_out(
     image_names::adapt(client, &mut loaded.stack, args.no_build).await?;
     // The version is read before the builds, so that a deployment that overtakes this one meanwhile
     // is not overwritten.
-    let (before, present, due) = tokio::try_join!(
+    let (before, present, due, ()) = tokio::try_join!(
         newest_version(client, &name),
         client.get(&["services"]).json::<Vec<docker::Service>>(),
         builds::due(client, args, &loaded.stack.services),
+        existing_data::check(client, args, &loaded),
     )?;
     exposure::warnings(due.iter().map(|due| &due.build), &loaded.private_files)
         .iter()

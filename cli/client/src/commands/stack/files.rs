@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 const UNNAMED: &str = "stack";
 
 /// What the Compose files of a deployment come to.
+#[derive(Clone)]
 pub(super) struct Loaded {
     pub(super) stack: Stack,
     /// The resolved file, without the data of secrets.

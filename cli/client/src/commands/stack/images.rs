@@ -114,6 +114,7 @@ pub(super) async fn pin_all(
         is_pin_of(&task.container_spec.image, service.image()).then_some(task)
     };
     let asks = |service: &Service| match (resolve, service.pull) {
+        _ if is_pinned(service) => false,
         _ if built.images.contains(service.image()) => !built.is_planned,
         (Resolve::Never, _) => false,
         (_, Some(Pull::Always)) => true,
@@ -130,7 +131,7 @@ pub(super) async fn pin_all(
         Ok::<_, CliError>((image, pin))
     });
     let pins: BTreeMap<_, _> = future::try_join_all(asked).await?.into_iter().collect();
-    for service in services {
+    for service in services.iter_mut().filter(|service| !is_pinned(service)) {
         if built.is_planned && built.images.contains(service.image()) {
             let running = same_name(service).and_then(|task| task.placement.clone());
             let image = format!("{}@{UNBUILT_DIGEST}", service.image());
@@ -153,7 +154,13 @@ pub(super) async fn pin_all(
     Ok(())
 }
 
-fn set_image(service: &mut Service, image: String, platforms: Vec<Platform>) {
+/// Whether an earlier step has given the spec a digest that the file does not name.
+fn is_pinned(service: &Service) -> bool {
+    let image = &service.spec.task_template.container_spec.image;
+    image.split_once('@').is_some_and(|(_, digest)| !service.image().ends_with(digest))
+}
+
+pub(super) fn set_image(service: &mut Service, image: String, platforms: Vec<Platform>) {
     let task = &mut service.spec.task_template;
     task.container_spec.image = image;
     let placement = task.placement.get_or_insert_default();
@@ -173,7 +180,7 @@ pub(super) fn name_unbuilt(plans: &mut [ServicePlan]) {
 }
 
 /// Whether `running` is `name`, with or without a digest.
-fn is_pin_of(running: &str, name: &str) -> bool {
+pub(super) fn is_pin_of(running: &str, name: &str) -> bool {
     let both = Reference::parse(running).ok().zip(Reference::parse(name).ok());
     both.is_some_and(|(running, name)| {
         running == name

@@ -9,8 +9,10 @@ mod decision;
 mod deploy;
 mod discovery;
 mod edit;
+mod existing_data;
 mod exposure;
 mod files;
+mod from_docker;
 mod image_names;
 mod images;
 mod objects;
@@ -90,7 +92,10 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
         StackCommand::Promote(args) => decision::promote(client, &args).await,
         StackCommand::Abort(args) => decision::abort(client, &args).await,
         StackCommand::Wait { quiet, stack } => versions::wait(client, &stack, quiet).await,
-        StackCommand::Rm { detach, stacks } => {
+        StackCommand::Rm { back_to_docker: true, stacks, .. } => {
+            for_each(&stacks, async |stack| from_docker::go_back(client, stack).await).await
+        }
+        StackCommand::Rm { detach, stacks, .. } => {
             let detach = objects::detaches(detach);
             for_each(&stacks, async |stack| remove::remove(client, stack, detach).await).await
         }

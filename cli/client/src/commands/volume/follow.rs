@@ -99,14 +99,14 @@ async fn policy_warnings(client: &Client, id: &str, change: &PolicyChange) -> Re
 }
 
 /// How the work on a volume stands.
-pub(super) enum Step<T> {
+pub(crate) enum Step<T> {
     Done(T),
     /// What is going on. It is shown unless it is empty, or was shown last.
     Pending(String),
 }
 
 /// Gives `judge` the volume at once, and then after each change, until it is done or fails.
-pub(super) async fn watch<T>(
+pub(crate) async fn watch<T>(
     client: &Client,
     id: &str,
     mut judge: impl FnMut(&Volume) -> Result<Step<T>>,
@@ -134,7 +134,7 @@ pub(super) async fn watch<T>(
 }
 
 /// Shows the steps of the operation `id` and its result.
-pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Result<()> {
+pub(crate) async fn operation(client: &Client, before: &Volume, id: &str) -> Result<()> {
     let (volume, ended) = watch(client, &before.id, |volume| {
         if let Some(ended) = volume.last_operation.clone().filter(|ended| ended.id == id) {
             return Ok(Step::Done((volume.clone(), ended)));

@@ -4,7 +4,7 @@ mod backup;
 mod comeback;
 mod copies;
 pub(super) mod drain;
-mod follow;
+pub(super) mod follow;
 mod replace;
 pub(crate) mod rescue;
 mod restore;

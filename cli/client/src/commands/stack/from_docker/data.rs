@@ -1,0 +1,359 @@
+//! Decides which of Docker's data becomes which volume. Pure.
+//!
+//! A mount of Docker and one of the stack belong together if they have the same service and the
+//! same target. So names don't matter, and a bind or an anonymous volume can become a named volume.
+
+use crate::commands::stack::existing_data::is_plain_volume;
+use crate::error::{CliError, Result};
+use shoal_compose::{Service, Stack, spreads_itself};
+use shoal_wire::docker::bind_rule::BindData;
+use shoal_wire::docker::mount::{Mount, MountType};
+use shoal_wire::v1::from_docker::{DockerContainer, DockerMount, DockerSurvey, MountContent};
+use shoal_wire::v1::volume::Volume;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+/// What happens to the data of a project.
+#[derive(Debug, Default)]
+pub(super) struct DataPlan {
+    pub(super) copies: Vec<FolderCopy>,
+    /// The binds with data that stays where it is.
+    pub(super) host_paths: Vec<UsedPath>,
+    /// The volumes that mount a device.
+    devices: Vec<UsedPath>,
+    /// What Docker's containers can write, and the files of the project replace.
+    pub(super) replaced: Vec<UsedPath>,
+    /// A sentence for each piece of data that the stack would lack. They need the user's word.
+    pub(super) left_behind: Vec<String>,
+    pub(super) notes: BTreeSet<String>,
+}
+
+/// A path that a service mounts in Docker.
+#[derive(Debug)]
+pub(super) struct UsedPath {
+    pub(super) service: String,
+    pub(super) node_id: String,
+    pub(super) path: String,
+    /// The source of the stack's mount in its place.
+    successor: String,
+}
+
+/// A folder on a node that becomes a volume there.
+#[derive(Debug, Clone)]
+pub(super) struct FolderCopy {
+    pub(super) volume: String,
+    pub(super) node: String,
+    pub(super) node_id: String,
+    pub(super) path: String,
+    pub(super) service: String,
+    /// Each node has a volume of this name for itself.
+    pub(super) is_per_node: bool,
+    is_live: bool,
+}
+
+/// Whether an earlier attempt has made Shoal's data the newest.
+pub(super) fn is_handed_over(surveys: &[DockerSurvey]) -> bool {
+    surveys.iter().all(|survey| survey.handed_over || survey.containers.is_empty())
+}
+
+pub(super) fn silent_nodes(surveys: &[DockerSurvey]) -> impl Iterator<Item = String> {
+    surveys.iter().filter_map(|survey| {
+        let why = survey.error.as_ref()?;
+        Some(format!("node `{}` can't tell what its Docker has: {why}", survey.node))
+    })
+}
+
+/// The containers that run a service, or else those that the move has stopped, or else the last
+/// that has run. A Swarm also keeps older ones, on machines where their volumes are out of date.
+pub(super) fn containers_of<'a>(
+    surveys: &'a [DockerSurvey],
+    service: &str,
+) -> Vec<(&'a DockerSurvey, &'a DockerContainer)> {
+    let all = surveys.iter().flat_map(|node| node.containers.iter().map(move |it| (node, it)));
+    let mut all: Vec<_> = all.filter(|(_, container)| container.service == service).collect();
+    let rank = |it: &DockerContainer| {
+        (it.running, it.was_running, (!it.was_running).then(|| it.started_at.clone()))
+    };
+    let best = all.iter().map(|(_, container)| rank(container)).max();
+    all.retain(|(_, container)| Some(rank(container)) == best);
+    all
+}
+
+/// Lets a service run only on this node, if it is the only one of `nodes`.
+pub(super) fn confine(service: &mut Service, nodes: &BTreeSet<String>) {
+    if let (Some(id), 1, None) = (nodes.first(), nodes.len(), &service.spec.mode.global) {
+        let placement = service.spec.task_template.placement.get_or_insert_default();
+        placement.constraints.push(format!("node.id=={id}"));
+    }
+}
+
+impl DataPlan {
+    /// `volumes` are those that the cluster had before this attempt.
+    pub(super) fn of(stack: &Stack, surveys: &[DockerSurvey], volumes: &[Volume]) -> Result<Self> {
+        let mut plan = Self { left_behind: silent_nodes(surveys).collect(), ..Self::default() };
+        for service in &stack.services {
+            for (node, container) in containers_of(surveys, &service.name) {
+                for mount in &container.mounts {
+                    plan.add(service, node, mount, container.was_running)?;
+                    if mount.needs_hostname
+                        && service.spec.task_template.container_spec.hostname.is_empty()
+                    {
+                        plan.left_behind.push(format!(
+                            "{} has its data under its host name. Give it `hostname: \"{}\"` in the file",
+                            service.name, container.hostname
+                        ));
+                    }
+                }
+            }
+        }
+        plan.choose_copies()?;
+        plan.check_host_paths()?;
+        plan.note_older_data(surveys);
+        plan.spare(volumes, is_handed_over(surveys));
+        plan.left_behind.sort();
+        plan.left_behind.dedup();
+        Ok(plan)
+    }
+
+    fn add(
+        &mut self,
+        service: &Service,
+        node: &DockerSurvey,
+        theirs: &DockerMount,
+        is_live: bool,
+    ) -> Result<()> {
+        let DockerMount { source, target, content, .. } = theirs;
+        let mut mounts = service.spec.task_template.container_spec.mounts.iter();
+        let ours = mounts.find(|ours| Path::new(&ours.target) == Path::new(target));
+        let place = format!("`{target}` of {} ({source} on {})", service.name, node.node);
+        match (ours.filter(|ours| !ours.source.is_empty()), content) {
+            (_, MountContent::System) => {}
+            (Some(ours), MountContent::Empty) if is_plain_volume(ours) => {}
+            (Some(ours), MountContent::Folder) if is_plain_volume(ours) => {
+                if let Some(writer) = theirs.other_writers.first() {
+                    return Err(CliError::Refused(format!(
+                        "Docker's container `{writer}` is not one of the project, and can write {place}: stop it first"
+                    )));
+                }
+                let Some(volume) = volume_name(ours, theirs) else {
+                    self.left_behind.push(format!("{place}: its volume would get another name here"));
+                    return Ok(());
+                };
+                self.copies.push(FolderCopy {
+                    volume,
+                    node: node.node.clone(),
+                    node_id: node.node_id.clone(),
+                    path: source.clone(),
+                    service: service.name.clone(),
+                    is_per_node: spreads_itself(&service.spec),
+                    is_live,
+                });
+            }
+            (Some(ours), _) if is_plain_volume(ours) => self.left_behind.push(format!(
+                "{place} is no folder on that node's own disk, so it is not copied. In the file, give \
+                 it as an absolute path, or give volume `{}` its driver and options",
+                ours.source
+            )),
+            (Some(ours), _) => self.add_uncopied(service, node, (ours, theirs), &place),
+            (None, _) if !theirs.writable => {}
+            (None, MountContent::Empty) => {
+                self.notes.insert(format!("{place}: is empty, and has no named volume in the file"));
+            }
+            (None, _) => self.left_behind.push(format!(
+                "{place} has no named volume in the file. Mount one there, and it gets a copy"
+            )),
+        }
+        Ok(())
+    }
+
+    fn add_uncopied(
+        &mut self,
+        service: &Service,
+        node: &DockerSurvey,
+        (ours, theirs): (&Mount, &DockerMount),
+        place: &str,
+    ) {
+        let used = UsedPath {
+            service: service.name.clone(),
+            node_id: node.node_id.clone(),
+            path: theirs.source.clone(),
+            successor: ours.source.clone(),
+        };
+        let is_same = Path::new(&ours.source) == Path::new(&theirs.source);
+        let is_filled = matches!(theirs.content, MountContent::Folder | MountContent::File);
+        if ours.kind == Some(MountType::Image) {
+            self.notes.insert(format!("{place}: the files on this computer take its place"));
+            self.replaced.extend(theirs.writable.then_some(used));
+        } else if is_filled && !is_same && !ours.source.contains("{{") {
+            self.left_behind.push(format!("{place}: the file mounts `{}` there", ours.source));
+        } else {
+            self.notes.insert(format!("{place}: is used where it is, and not copied"));
+            let rule = service.spec.shoal.binds.get(&ours.target);
+            if theirs.content == MountContent::Device {
+                self.devices.push(used);
+            } else if is_filled && rule.is_some_and(|rule| rule.data == BindData::One) {
+                self.host_paths.push(used);
+            }
+        }
+    }
+
+    fn check_host_paths(&self) -> Result<()> {
+        let is_twice = |one: &&UsedPath| {
+            self.host_paths
+                .iter()
+                .any(|other| other.path == one.path && other.node_id != one.node_id)
+        };
+        let Some(UsedPath { path, .. }) = self.host_paths.iter().find(is_twice) else {
+            return Ok(());
+        };
+        Err(CliError::Refused(format!(
+            "`{path}` is one set of data here, but Docker uses it on several machines. If it is shared \
+             storage, give the mount `x-shared: true`. Otherwise stop the containers whose data you don't want"
+        )))
+    }
+
+    /// A sentence for each of the project's paths that is larger on the server, where a container
+    /// has probably written to it. `local` has the name and the bytes of each, by its image.
+    pub(super) fn grown_files(
+        &self,
+        local: &BTreeMap<String, (String, u64)>,
+        measured: &[DockerSurvey],
+    ) -> BTreeSet<String> {
+        let grown = self.replaced.iter().filter_map(|used| {
+            let (name, bytes) = local.get(&used.successor)?;
+            let node = measured.iter().find(|node| node.node_id == used.node_id)?;
+            let inner = self.copies.iter().filter(|it| Path::new(&it.path).starts_with(&used.path));
+            let inner = inner.filter_map(|copy| node.sizes.get(&copy.path).copied());
+            (*node.sizes.get(&used.path)? > inner.fold(*bytes, u64::saturating_add)).then(|| {
+                format!(
+                    "{} on {} has more in it than `{name}` here. Fetch that, or for a folder write \
+                     `x-paths: {{{name}: data}}` to take a copy",
+                    used.path, node.node
+                )
+            })
+        });
+        grown.collect()
+    }
+
+    /// Leaves one folder for each volume: that of a running container, if there is one.
+    fn choose_copies(&mut self) -> Result<()> {
+        let mut all = std::mem::take(&mut self.copies);
+        all.sort_by_key(|copy| !copy.is_live);
+        for copy in all {
+            let rival = self.copies.iter().find(|other| {
+                let is_apart =
+                    (copy.is_per_node || other.is_per_node) && other.node_id != copy.node_id;
+                other.volume == copy.volume && !is_apart
+            });
+            match rival {
+                None => self.copies.push(copy),
+                Some(other) if other.node_id == copy.node_id && other.path == copy.path => {}
+                Some(other) if other.is_live && !copy.is_live => {}
+                Some(other) => {
+                    return Err(CliError::Refused(format!(
+                        "volume `{}` is one volume here, but Docker has two for it: {} on {} and {} on {}. \
+                         Stop the containers whose data you don't want, or keep one volume for each node \
+                         with `max_replicas_per_node`",
+                        copy.volume, other.path, other.node, copy.path, copy.node
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn note_older_data(&mut self, surveys: &[DockerSurvey]) {
+        for node in surveys {
+            let mounts = node.containers.iter().flat_map(|container| &container.mounts);
+            for mount in mounts.filter(|mount| mount.content == MountContent::Folder) {
+                let mut named =
+                    self.copies.iter().filter(|it| mount.volume.as_ref() == Some(&it.volume));
+                if let Some(copy) = named.clone().next()
+                    && named.all(|copy| copy.node_id != node.node_id)
+                {
+                    self.notes.insert(format!(
+                        "volume {}: the older data on {} is not copied",
+                        copy.volume, node.node
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Drops the copies that would replace newer data, or data that another stack uses.
+    fn spare(&mut self, volumes: &[Volume], is_handed_over: bool) {
+        for copy in std::mem::take(&mut self.copies) {
+            let name = &copy.volume;
+            match copy.present(volumes).filter(|volume| !volume.awaits_data) {
+                None => {}
+                Some(_) if is_handed_over => {
+                    self.notes
+                        .insert(format!("volume {name}: keeps the data that it has in Shoal"));
+                    continue;
+                }
+                Some(volume) if !volume.used_by.is_empty() => {
+                    let users = volume.used_by.join(", ");
+                    self.left_behind
+                        .push(format!("volume `{name}` is not replaced, because {users} uses it"));
+                    continue;
+                }
+                Some(_) => {
+                    self.notes.insert(format!("volume {name}: its data in Shoal is set aside"));
+                }
+            }
+            self.copies.push(copy);
+        }
+    }
+
+    /// Checks the plan from after the stop against the one that the user has seen.
+    pub(super) fn check_against(&self, shown: &Self, surveys: &[DockerSurvey]) -> Result<()> {
+        let is_lost = |old: &&FolderCopy| {
+            let node = surveys.iter().find(|node| node.node_id == old.node_id);
+            let mut own = containers_of(surveys, &old.service).into_iter();
+            node.is_none_or(|node| node.error.is_some())
+                || own.all(|(it, _)| it.node_id != old.node_id)
+        };
+        let is_unseen = |new: &&FolderCopy| {
+            let mut named = shown.copies.iter().filter(|old| old.volume == new.volume);
+            !new.is_per_node && named.any(|old| old.node_id != new.node_id)
+        };
+        let moved = shown.copies.iter().find(is_lost).or(self.copies.iter().find(is_unseen));
+        let running = surveys.iter().flat_map(|node| &node.containers).find(|it| it.running);
+        match moved.map(|copy| &copy.service).or(running.map(|container| &container.service)) {
+            Some(service) => Err(CliError::Refused(format!(
+                "Docker's service `{service}` is no longer as the plan has shown it: repeat the command"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Starts each service that mounts a device on the node of that device. The volume keeps it
+    /// there afterwards.
+    pub(super) fn keep_in_place(&self, stack: &mut Stack) {
+        for service in &mut stack.services {
+            let own = self.devices.iter().filter(|used| used.service == service.name);
+            let nodes = own.map(|used| used.node_id.clone()).collect();
+            confine(service, &nodes);
+        }
+    }
+}
+
+impl FolderCopy {
+    /// The volume of the cluster that this would replace.
+    pub(super) fn present<'a>(&self, volumes: &'a [Volume]) -> Option<&'a Volume> {
+        let mut named = volumes.iter().filter(|volume| volume.name == self.volume);
+        let here = named.clone().find(|volume| volume.node_id == self.node_id);
+        here.or(named.next().filter(|_| !self.is_per_node))
+    }
+}
+
+/// A template gives the name that it gave in Docker, unless it has an id in it.
+fn volume_name(ours: &Mount, theirs: &DockerMount) -> Option<String> {
+    if !ours.source.contains("{{") {
+        return Some(ours.source.clone());
+    }
+    theirs
+        .volume
+        .clone()
+        .filter(|_| !ours.source.contains(".ID") && !ours.source.contains(".Task.Name"))
+}

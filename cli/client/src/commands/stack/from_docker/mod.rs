@@ -1,0 +1,236 @@
+//! `deploy --from-docker`: takes a project over from Compose or from a Swarm. See
+//! docs/guides/from-docker.md.
+//!
+//! The command keeps no state. The nodes note what they have stopped, and whether the data was
+//! handed over, so it can be repeated after a kill at any step. Until the hand-over Docker's data
+//! is the newest, and each attempt copies it afresh. After it, no attempt replaces a volume.
+
+mod data;
+mod nodes;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use super::files::Loaded;
+use super::objects::{of_stack, warn};
+use super::{builds, existing_data, objects, remove, watch};
+use crate::args::stack::{DeployArgs, Resolve};
+use crate::client::Client;
+use crate::commands::prune::confirm;
+use crate::commands::{filtered, print, until_interrupted};
+use crate::error::{CliError, Result};
+use crate::wait::{Changes, Look, retry, wait_until};
+use data::DataPlan;
+use nodes::DockerNodes;
+use plan::MovePlan;
+use shoal_wire::docker::task::{Task, TaskState};
+use shoal_wire::v1::from_docker::{DockerSurvey, MoveAction};
+use shoal_wire::v1::stack::DeploymentState;
+use shoal_wire::v1::volume::{LIST, Volume};
+use std::io::IsTerminal as _;
+use std::time::{Duration, Instant};
+
+/// How long a failed move waits for the tasks that have neither started nor failed.
+const START_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Moves the project in. `deploy` is an ordinary deployment, or with `--plan` its plan.
+pub(super) async fn move_in(
+    client: &Client,
+    args: &DeployArgs,
+    mut loaded: Loaded,
+    deploy: impl AsyncFn(&DeployArgs, Loaded) -> Result<()>,
+) -> Result<()> {
+    let name = loaded.stack.name.clone();
+    let nodes = DockerNodes { client, project: &name };
+    let surveys = nodes.survey(Vec::new()).await?;
+    plan::check_project(&loaded.stack, &surveys)?;
+    let was_handed_over = data::is_handed_over(&surveys);
+    if has_moved_in(client, &name, was_handed_over).await? {
+        return print(&format!(
+            "Stack {name} has moved in already, so nothing was changed. Deploy it without --from-docker.\n"
+        ));
+    }
+    let volumes = client.v1(&LIST, &[]).send().await?;
+    let plan = show_plan(&nodes, args, &loaded, &surveys, &volumes).await?;
+    let mut args = args.clone();
+    // Only a command that waits can start Docker's containers again.
+    args.wait.detach = Some(false);
+    let mut planning = args.clone();
+    planning.wait.plan = true;
+    deploy(&planning, Loaded { stack: plan.forecast(&loaded.stack), ..loaded.clone() }).await?;
+    if args.wait.plan {
+        return Ok(());
+    }
+    if std::io::stdin().is_terminal() && !confirm()? {
+        return Err(CliError::refused("nothing was changed"));
+    }
+    eprintln!("\nThat was the plan. The move begins.");
+    nodes.take_images(&plan, &mut loaded.stack).await?;
+    nodes.take_secrets(&plan).await?;
+    // The deployment then finds these at hand, and the application is not down for them.
+    loaded.paths.send(client, &mut loaded.stack.clone()).await?;
+    builds::run(client, &args, &builds::due(client, &args, &loaded.stack.services).await?, &[])
+        .await?;
+    let moving = async {
+        until_interrupted(take_data(&nodes, &args, &mut loaded, &plan.data, &volumes)).await?;
+        deploy(&args, loaded).await
+    };
+    // The error comes first, so that the last lines say what runs now.
+    let outcome = moving.await.map_err(|error| {
+        error.report();
+        if let CliError::Exit(_) = error { error } else { CliError::Exit(1) }
+    });
+    if outcome.is_err() && !was_handed_over {
+        match undo(&nodes, &volumes, &plan.data).await {
+            Ok(true) => return outcome,
+            Ok(false) => {}
+            Err(error) => warn(format!("failed to start Docker's containers again: {error}")),
+        }
+    }
+    eprintln!(
+        "Docker's containers stay stopped, also after a reboot, and its volumes are as they were.\n\
+         The way back, without what Shoal's volumes have got since: shoal stack rm --back-to-docker {name}"
+    );
+    outcome
+}
+
+/// `stack rm --back-to-docker`
+pub(super) async fn go_back(client: &Client, name: &str) -> Result<()> {
+    let nodes = DockerNodes { client, project: name };
+    let surveys = nodes.survey(Vec::new()).await?;
+    // A task on a silent node may still write, and Docker's containers there can't be started.
+    if let Some(silent) = data::silent_nodes(&surveys).next() {
+        return Err(CliError::Refused(format!("{silent}\nNothing was changed.")));
+    }
+    if surveys.iter().all(|survey| survey.saved_in.is_none()) {
+        return Err(CliError::Refused(format!(
+            "no node has stopped a project `{name}` in Docker, so nothing was changed"
+        )));
+    }
+    plan::check_way_back(&surveys)?;
+    remove::remove(client, name, false).await?;
+    nodes.resume(&surveys).await?;
+    print(&format!(
+        "Docker runs {name} again, with its own volumes. What was written since the move stays in \
+         Shoal's: see `shoal volume ls --cluster`.\n"
+    ))
+}
+
+async fn has_moved_in(client: &Client, name: &str, was_handed_over: bool) -> Result<bool> {
+    if of_stack(client, "services", name).await?.is_empty() {
+        return Ok(false);
+    }
+    if !was_handed_over {
+        return Err(CliError::Refused(format!(
+            "stack `{name}` exists in Shoal already. If Docker has the data that you want, run `shoal \
+             stack rm {name}` first: the move then sets the data of its volumes aside"
+        )));
+    }
+    let versions = watch::status(client, name).await?.versions;
+    Ok(versions.iter().any(|version| version.state == DeploymentState::Completed))
+}
+
+/// Prints what would be taken from Docker, and refuses what can't work.
+async fn show_plan(
+    nodes: &DockerNodes<'_>,
+    args: &DeployArgs,
+    loaded: &Loaded,
+    surveys: &[DockerSurvey],
+    volumes: &[Volume],
+) -> Result<MovePlan> {
+    let stack = &loaded.stack;
+    let plan = MovePlan {
+        data: DataPlan::of(stack, surveys, volumes)?,
+        images: plan::images(stack, surveys, args.build),
+        secrets: plan::secrets(&nodes.missing_secrets(stack).await?, surveys)?,
+    };
+    let folders = plan.data.copies.iter().map(|copy| copy.path.clone());
+    let folders = folders.chain(plan.data.replaced.iter().map(|used| used.path.clone())).collect();
+    let measured = nodes.survey(folders).await?;
+    print(&plan.describe(stack, &measured))?;
+    plan.check_room(&measured)?;
+    if args.resolve_image != Resolve::Never {
+        nodes.check_other_images(&plan, stack).await?;
+    }
+    if !data::is_handed_over(surveys) {
+        let mut found = existing_data::find(nodes.client, loaded).await?.found;
+        found.retain(|data| plan.data.copies.iter().all(|copy| copy.volume != data.volume));
+        let mut lacking = plan.data.left_behind.clone();
+        lacking.extend(found.iter().filter(|data| !data.in_use).map(existing_data::describe));
+        lacking.extend(plan.data.grown_files(&loaded.paths.sizes, &measured));
+        existing_data::ask(args, &lacking)?;
+    }
+    Ok(plan)
+}
+
+/// Stops Docker's containers, and copies what they leave. A program may write its data only when
+/// it ends, and a Swarm may have moved a task, so this looks again before and after the stop.
+async fn take_data(
+    nodes: &DockerNodes<'_>,
+    args: &DeployArgs,
+    loaded: &mut Loaded,
+    shown: &DataPlan,
+    volumes: &[Volume],
+) -> Result<()> {
+    let before = nodes.survey(Vec::new()).await?;
+    plan::check_project(&loaded.stack, &before)?;
+    if !data::is_handed_over(&before) {
+        nodes.step(&before, MoveAction::Save, &[]).await?;
+        for services in plan::stop_order(&loaded.stack) {
+            print(&format!("Stopping {} in Docker\n", services.join(", ")))?;
+            nodes.step(&before, MoveAction::Stop, &services).await?;
+        }
+    }
+    let after = nodes.survey(Vec::new()).await?;
+    let data = DataPlan::of(&loaded.stack, &after, volumes)?;
+    data.check_against(shown, &after)?;
+    for line in data.left_behind.iter().filter(|line| !shown.left_behind.contains(line)) {
+        if !args.ignore_existing_data {
+            return Err(CliError::Refused(format!(
+                "the stop has shown data that the stack would lack: {line}. Or add --ignore-existing-data"
+            )));
+        }
+        warn(line);
+    }
+    nodes.adopt(&data).await?;
+    data.keep_in_place(&mut loaded.stack);
+    nodes.step(&before, MoveAction::HandOver, &[]).await
+}
+
+/// Starts Docker's containers again, unless a task may have started. Returns whether it did.
+async fn undo(nodes: &DockerNodes<'_>, before: &[Volume], data: &DataPlan) -> Result<bool> {
+    let DockerNodes { client, project } = *nodes;
+    if has_started(client, project).await? {
+        return Ok(false);
+    }
+    if !watch::status(client, project).await.is_err_and(|error| error.is_not_found()) {
+        remove::remove(client, project, false).await?;
+    }
+    let surveys = nodes.survey(Vec::new()).await?;
+    data::silent_nodes(&surveys).for_each(warn);
+    nodes.resume(&surveys).await?;
+    eprintln!("No task had started, so Docker runs {project} again.");
+    nodes.forget_copies(before, data).await;
+    Ok(true)
+}
+
+/// Whether a task of the stack may have run. One that is being prepared gets a moment to start or
+/// to fail, so that it does not start just after this look.
+async fn has_started(client: &Client, stack: &str) -> Result<bool> {
+    let filter = [format!("label={}", objects::label(stack))];
+    let began = Instant::now();
+    wait_until(Changes::watch(client, "task", None).await, async || {
+        let tasks: Vec<Task> =
+            retry(client, async || filtered(client.get(&["tasks"]), &filter)?.json().await).await?;
+        let has_started = tasks.iter().any(may_have_started);
+        let is_open = tasks.iter().any(|task| task.status.state < TaskState::Starting);
+        let waits = is_open && !has_started && began.elapsed() < START_WAIT_MAX;
+        Ok(if waits { Look::Pending } else { Look::Done(has_started) })
+    })
+    .await
+}
+
+fn may_have_started(task: &Task) -> bool {
+    let state = task.status.state;
+    (state >= TaskState::Starting && state != TaskState::Rejected) || task.shoal.restarts > 0
+}

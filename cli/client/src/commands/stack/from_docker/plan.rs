@@ -1,0 +1,245 @@
+//! What a move takes from Docker, and whether it can work. Pure.
+
+use super::data::{DataPlan, confine, containers_of, silent_nodes};
+use crate::commands::stack::images::{is_pin_of, set_image};
+use crate::error::{CliError, Result};
+use crate::render::human;
+use shoal_compose::{LABEL_STACK, Secret, Stack};
+use shoal_model::error::escaped;
+use shoal_model::reference::Reference;
+use shoal_model::secret::SecretKind;
+use shoal_wire::docker::secret::SecretSpec;
+use shoal_wire::docker::task_spec::Platform;
+use shoal_wire::docker::value::Base64;
+use shoal_wire::v1::from_docker::{DockerImage, DockerSurvey, SecretPlace};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A node keeps an image both packed and unpacked.
+const IMAGE_COPIES: u64 = 2;
+/// This share of a node's free space must remain after the move.
+const RESERVE_DIVISOR: u64 = 10;
+
+pub(super) struct MovePlan {
+    pub(super) data: DataPlan,
+    pub(super) images: Vec<DockerImage>,
+    pub(super) secrets: Vec<(Secret, SecretPlace)>,
+}
+
+/// Checks that all of the project is in reach, and in the files.
+pub(super) fn check_project(stack: &Stack, surveys: &[DockerSurvey]) -> Result<()> {
+    let name = &stack.name;
+    let containers = || surveys.iter().flat_map(|node| &node.containers);
+    let services = || surveys.iter().flat_map(|node| &node.services);
+    let is_node = |id: &String| surveys.iter().any(|node| node.swarm_node == *id);
+    let running = containers().filter(|it| it.running).map(|it| &it.service);
+    let mut names = running.chain(services().map(|service| &service.name));
+    let why = if containers().next().is_none() {
+        format!(
+            "no node's Docker has a container of a project `{name}`. Give the stack the name that `docker \
+             compose ls` or `docker stack ls` shows. If only volumes are left, deploy without --from-docker"
+        )
+    } else if containers().any(|it| it.task) && !surveys.iter().any(|node| node.swarm_manager) {
+        format!(
+            "`{name}` runs in a Swarm, and none of its managers is a node here: add one with `shoal machine add`"
+        )
+    } else if let Some(far) = services().find(|service| !service.nodes.iter().all(is_node)) {
+        format!(
+            "service `{}` runs on a machine that is no node here: add it with `shoal machine add`",
+            far.name
+        )
+    } else if let Some(other) = names.find(|it| stack.services.iter().all(|own| own.name != **it)) {
+        format!(
+            "Docker runs `{other}`, which the files lack: add its file or its --profile, or remove it in Docker"
+        )
+    } else {
+        return Ok(());
+    };
+    let lines: Vec<_> = [why].into_iter().chain(silent_nodes(surveys)).collect();
+    Err(CliError::Refused(lines.join("\n")))
+}
+
+/// Checks that Docker still has what the move has stopped.
+pub(super) fn check_way_back(surveys: &[DockerSurvey]) -> Result<()> {
+    let mut stopped = surveys.iter().flat_map(|node| &node.containers).filter(|it| it.was_running);
+    let lost = stopped.find(|it| {
+        (it.removed && !it.task) || it.mounts.iter().any(|mount| mount.source.is_empty())
+    });
+    lost.map_or(Ok(()), |lost| {
+        Err(CliError::Refused(format!(
+            "a container or a volume of `{}` was removed in Docker, so nothing was changed: remove the \
+             stack without --back-to-docker, and start the project with Docker's own commands",
+            lost.service
+        )))
+    })
+}
+
+/// The images that Docker runs under the names in the files. If a name stands for several, as on
+/// machines of two architectures, it is looked up as in any deployment.
+pub(super) fn images(stack: &Stack, surveys: &[DockerSurvey], rebuilds: bool) -> Vec<DockerImage> {
+    let mut found = BTreeMap::<&str, BTreeMap<&str, &str>>::new();
+    for service in stack.services.iter().filter(|service| !rebuilds || service.build.is_none()) {
+        for (node, container) in containers_of(surveys, &service.name) {
+            // Each version of Compose has its own names for what it builds.
+            if service.build.is_some() || is_pin_of(&container.image, service.image()) {
+                found
+                    .entry(service.image())
+                    .or_default()
+                    .insert(&container.image_id, &node.node_id);
+            }
+        }
+    }
+    let single = found.into_iter().filter(|(_, ids)| ids.len() == 1).filter_map(|(name, ids)| {
+        let (id, node) = ids.into_iter().next()?;
+        Some(DockerImage { node: node.to_owned(), id: id.to_owned(), name: name.to_owned() })
+    });
+    single.collect()
+}
+
+/// Makes the services with the image `name` run the one with this digest, and build none.
+pub(super) fn pin(stack: &mut Stack, name: &str, digest: &str, platforms: &[Platform]) {
+    let bare = name.split('@').next().unwrap_or(name);
+    let bare = Reference::parse(bare).map_or_else(|_| bare.to_owned(), |name| name.familiar());
+    for service in stack.services.iter_mut().filter(|service| service.image() == name) {
+        service.build = None;
+        set_image(service, format!("{bare}@{digest}"), platforms.to_vec());
+    }
+}
+
+/// Finds each of the `missing` secrets and configs in a running task.
+pub(super) fn secrets(
+    missing: &[Secret],
+    surveys: &[DockerSurvey],
+) -> Result<Vec<(Secret, SecretPlace)>> {
+    let find = |secret: &Secret| {
+        let is_config = secret.kind == SecretKind::Config;
+        let place = surveys.iter().flat_map(|node| &node.services).find_map(|service| {
+            let path =
+                if is_config { &service.configs } else { &service.secrets }.get(&secret.name)?;
+            let (node, task) =
+                containers_of(surveys, &service.name).into_iter().find(|it| it.1.running)?;
+            Some(SecretPlace {
+                node: node.node_id.clone(),
+                container: task.id.clone(),
+                path: path.clone(),
+            })
+        });
+        let (kind, name) = (noun(secret), &secret.name);
+        place.map(|place| (secret.clone(), place)).ok_or_else(|| {
+            CliError::Refused(format!(
+                "{}: {kind} `{name}` is in no running task of Docker, so it can't be read: start a \
+                 service with it there, or run `shoal {kind} create {name} FILE`",
+                secret.place
+            ))
+        })
+    };
+    missing.iter().map(find).collect()
+}
+
+pub(super) fn noun(secret: &Secret) -> &'static str {
+    if secret.kind == SecretKind::Config { "config" } else { "secret" }
+}
+
+/// The services in groups that stop together, each before those that it depends on.
+pub(super) fn stop_order(stack: &Stack) -> Vec<Vec<String>> {
+    let mut groups = Vec::<Vec<String>>::new();
+    for service in &stack.services {
+        let is_needed = |group: &Vec<String>| {
+            service.dependencies.iter().any(|needed| group.contains(&needed.service))
+        };
+        let depth = groups.iter().rposition(is_needed).map_or(0, |depth| depth + 1);
+        groups.resize(groups.len().max(depth + 1), Vec::new());
+        groups[depth].push(service.name.clone());
+    }
+    groups.reverse();
+    groups
+}
+
+impl MovePlan {
+    /// The stack as the leader has to plan it while nothing is taken yet: each service is where its
+    /// data will be, and the images and secrets have stand-ins.
+    pub(super) fn forecast(&self, stack: &Stack) -> Stack {
+        let mut stack = stack.clone();
+        self.data.keep_in_place(&mut stack);
+        for service in &mut stack.services {
+            let own =
+                self.data.copies.iter().filter(|it| it.service == service.name && !it.is_per_node);
+            let bound = self.data.host_paths.iter().filter(|used| used.service == service.name);
+            let nodes =
+                own.map(|it| &it.node_id).chain(bound.map(|it| &it.node_id)).cloned().collect();
+            confine(service, &nodes);
+        }
+        for image in &self.images {
+            pin(&mut stack, &image.name, &image.id, &[]);
+        }
+        for secret in &mut stack.secrets {
+            if self.secrets.iter().any(|(it, _)| it.kind == secret.kind && it.name == secret.name) {
+                secret.spec = Some(SecretSpec {
+                    name: secret.name.clone(),
+                    labels: [(LABEL_STACK.to_owned(), stack.name.clone())].into(),
+                    data: Some(Base64(b"?".to_vec())),
+                    ..SecretSpec::default()
+                });
+            }
+        }
+        stack
+    }
+
+    pub(super) fn describe(&self, stack: &Stack, measured: &[DockerSurvey]) -> String {
+        let mut lines = Vec::new();
+        for node in measured {
+            let on = &node.node;
+            for image in self.images.iter().filter(|image| image.node == node.node_id) {
+                lines.push(format!("{on}: take image {}", image.name));
+            }
+            for (secret, _) in self.secrets.iter().filter(|(_, place)| place.node == node.node_id) {
+                lines.push(format!("{on}: take {} {}", noun(secret), secret.name));
+            }
+            let running = node.containers.iter().filter(|container| container.running);
+            for service in running.map(|container| &container.service).collect::<BTreeSet<_>>() {
+                lines.push(format!("{on}: stop {service}"));
+            }
+            for copy in self.data.copies.iter().filter(|copy| copy.node_id == node.node_id) {
+                let bytes = size(node.sizes.get(&copy.path).copied().unwrap_or(0));
+                lines.push(format!("{on}: copy {} ({bytes}) to volume {}", copy.path, copy.volume));
+            }
+            if !node.services.is_empty() {
+                lines.push(format!(
+                    "{on}: save the specs of the Swarm's services, and remove those"
+                ));
+            }
+        }
+        lines.extend(self.data.notes.iter().cloned());
+        for network in stack.networks.iter().filter(|network| network.spec.is_none()) {
+            lines.push(format!("network {}: what stays in Docker is not on Shoal's", network.name));
+        }
+        let lines: String = lines.iter().map(|line| format!("  {}\n", escaped(line))).collect();
+        format!("from Docker:\n{lines}\n")
+    }
+
+    pub(super) fn check_room(&self, measured: &[DockerSurvey]) -> Result<()> {
+        for node in measured {
+            let copies = self.data.copies.iter().filter(|copy| copy.node_id == node.node_id);
+            let images = self.images.iter().filter(|image| image.node == node.node_id);
+            let images =
+                images.filter_map(|it| node.containers.iter().find(|own| own.image_id == it.id));
+            let needed = copies
+                .filter_map(|copy| node.sizes.get(&copy.path).copied())
+                .chain(images.map(|container| container.image_bytes.saturating_mul(IMAGE_COPIES)))
+                .fold(0, u64::saturating_add);
+            let room = node.free_bytes - node.free_bytes / RESERVE_DIVISOR;
+            if needed > room {
+                return Err(CliError::Refused(format!(
+                    "node `{}` needs {} for the copies, and has room for {}: free some space in its data root",
+                    node.node,
+                    size(needed),
+                    size(room)
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn size(bytes: u64) -> String {
+    human::size(bytes.cast_signed())
+}
