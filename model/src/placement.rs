@@ -42,6 +42,18 @@ impl std::fmt::Display for Affinity {
     }
 }
 
+/// With which other tasks of its stack a service's tasks share a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Together {
+    /// Each slot is placed by itself, and may get a volume of its own.
+    #[default]
+    Off,
+    /// With all that mount the same data, so that one name is one volume.
+    Data,
+    /// As [`Self::Data`], and with all services that have this value too.
+    Stack,
+}
+
 /// How far the leader is in moving a service's tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Rebalance {

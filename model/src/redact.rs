@@ -198,6 +198,7 @@ impl Redact for ServiceSpec {
             update: self.update,
             rollback: self.rollback,
             has_rollback: self.has_rollback,
+            together: self.together,
             drain_timeout_ms: self.drain_timeout_ms,
             endpoint: self.endpoint,
             on_partition: self.on_partition,

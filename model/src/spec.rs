@@ -40,6 +40,8 @@ pub struct ServiceSpec {
     pub down_limit_ms: Option<u64>,
     /// The services that its tasks run near or apart from, those of `near` first.
     pub affinities: Vec<crate::placement::Affinity>,
+    #[serde(default, with = "crate::codec::Setting::<10, 12>")]
+    pub together: crate::placement::Together,
     /// Whether the leader levels its tasks without being asked.
     pub auto_rebalance: bool,
     /// How long a node must be stable before tasks are moved to it. `None`: the default.
@@ -701,6 +703,7 @@ impl ServiceSpec {
             (self.job.is_some(), "it is a job"),
             (self.mode == ServiceMode::Global, "it is a global service"),
             (has_data, "its tasks have volumes, or write to their nodes"),
+            (self.together == crate::placement::Together::Stack, "its stack runs on one node"),
             (is_local, "its tasks are reached through their own nodes"),
             (
                 self.effective_on_partition() == OnPartition::Stop,

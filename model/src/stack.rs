@@ -71,6 +71,10 @@ pub enum Dialect {
 pub struct StackBasis {
     /// The dialect of a file that names none.
     pub dialect: Dialect,
+    /// It has services, and none of them asks for one node for the whole stack.
+    pub is_spread: bool,
+    /// The volumes of which the user has said that several tasks may write them.
+    pub many_writers: Vec<String>,
 }
 
 /// When the leader removes a preview, together with the volumes that it has made.

@@ -78,6 +78,7 @@ fn batch(from: usize, per_service: usize, spec: &Arc<TaskSpec>) -> Vec<TaskReque
             node_id: None,
             last_node: None,
             is_followed: false,
+            tie: None,
             relations: Vec::new(),
         })
         .collect()

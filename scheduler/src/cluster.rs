@@ -123,10 +123,15 @@ impl Cluster {
 
     /// Records that a task was deleted.
     pub fn remove_task(&mut self, task: &Task) {
-        let Some(service) = self.services.get_mut(&task.service_id) else {
+        self.release(task.service_id, task.id);
+    }
+
+    /// Frees what a task, or a request that was placed, takes from its node.
+    pub fn release(&mut self, service_id: ServiceId, task_id: TaskId) {
+        let Some(service) = self.services.get_mut(&service_id) else {
             return;
         };
-        let Some(entry) = service.tasks.remove(task.id) else {
+        let Some(entry) = service.tasks.remove(task_id) else {
             return;
         };
         if entry.wanted
@@ -138,7 +143,7 @@ impl Cluster {
             }
         }
         if service.tasks.is_empty() {
-            self.services.remove(&task.service_id);
+            self.services.remove(&service_id);
         }
         self.epoch += 1;
         let node = &mut self.nodes[entry.node as usize];
@@ -156,7 +161,7 @@ impl Cluster {
         }
         for port in &entry.ports {
             if let Some(holders) = node.ports.get_mut(port) {
-                holders.retain(|holder| holder.task_id != task.id);
+                holders.retain(|holder| holder.task_id != task_id);
                 if holders.is_empty() {
                     node.ports.remove(port);
                 }

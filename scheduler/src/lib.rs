@@ -47,5 +47,5 @@ pub use filter::way_out;
 pub use level::{Gain, Levelling, Relief, best_move, unmet};
 pub use platform::platform_matches;
 pub use relation::{AffinityDomain, Relation};
-pub use request::{Plan, TaskRequest};
+pub use request::{Plan, TaskRequest, Tie};
 pub use schedule::{eligible, explain, fits, schedule};

@@ -33,6 +33,17 @@ pub struct TaskRequest {
     pub is_followed: bool,
     /// The affinities that bind its service. They are the same for all requests of the service.
     pub relations: Vec<Relation>,
+    pub tie: Option<Arc<Tie>>,
+}
+
+/// The nodes to which a task is held, because it has to share one with other tasks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tie {
+    /// If there are none, the task waits.
+    pub nodes: Vec<NodeId>,
+    /// Why no other node takes the task, and what the user can do about that.
+    pub reason: String,
+    pub fix: String,
 }
 
 impl TaskRequest {
@@ -86,6 +97,7 @@ impl From<&Task> for TaskRequest {
             node_id: task.node_id,
             last_node: None,
             is_followed: false,
+            tie: None,
             relations: Vec::new(),
         }
     }

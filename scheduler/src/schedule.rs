@@ -173,8 +173,12 @@ fn place_followed(
     }
 }
 
-/// The only nodes on which the request may run: its orchestrator pinned it, or its data is there.
+/// The only nodes on which the request may run: its orchestrator pinned it, or its data or its
+/// group is there.
 fn pinned_to(cluster: &Cluster, request: &TaskRequest) -> Option<Vec<NodeId>> {
+    if let Some(tie) = request.tie.as_ref().filter(|_| request.node_id.is_none()) {
+        return Some(tie.nodes.clone());
+    }
     let homes = || cluster.volumes.homes(request).into_iter().map(|home| home.nodes);
     request.node_id.map(|node_id| vec![node_id]).or_else(|| homes().min_by_key(Vec::len))
 }
@@ -211,6 +215,9 @@ fn refuse_group(cluster: &Cluster, group: &[&TaskRequest]) -> Vec<(TaskId, Vec<R
         .iter()
         .map(|request| {
             let refusals = match pinned_to(cluster, request).as_deref() {
+                Some(_) if request.tie.is_some() => {
+                    Filters::new(cluster, request).aggregate(cluster.candidates(request.service_id))
+                }
                 Some([node_id, ..]) => refuse_pinned(cluster, request, *node_id),
                 Some([]) | None => shared
                     .get_or_insert_with(|| {

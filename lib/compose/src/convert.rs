@@ -12,7 +12,9 @@ use crate::report::suggestion;
 use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
-use crate::{build, container, deploy, extensions, lifecycle, networks, placement, read, routes};
+use crate::{
+    build, container, deploy, extensions, lifecycle, networks, placement, read, routes, together,
+};
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::Dialect;
@@ -123,7 +125,15 @@ fn stack(
             node.refuse(format!("the service at {} is called `{}` too", other.place, other.name));
         }
     }
-    let services = in_order(services.into_values().collect());
+    let mut services: Vec<_> = services.into_values().collect();
+    match dialect {
+        Dialect::Compose => together::settle(&mut services, basis),
+        Dialect::Swarm if named.is_none() && basis.spread => {
+            together::warn_of_differences(&services)
+        }
+        Dialect::Swarm => {}
+    }
+    let services = in_order(services);
     context.warn_of_unused_policies(&services);
     let attached = services.iter().flat_map(|service| &service.spec.task_template.networks);
     let mut targets: BTreeSet<_> = attached.map(|network| network.target.as_str()).collect();

@@ -26,6 +26,7 @@ const EXTENSIONS: [(&str, &[&str]); 2] = [
             "x-routes",
             "x-schedule",
             "x-secret-env",
+            "x-together",
         ],
     ),
     ("volume", &["x-backup", "x-copies", "x-one-writer", "x-snapshots", "x-shared"]),

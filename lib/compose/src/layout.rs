@@ -56,6 +56,7 @@ impl<'a> Writer<'a> {
             follows_secrets = key == "secrets";
             let value = missing.remove(key);
             let is_own = key.starts_with("x-")
+                && value.is_none()
                 && keeps_own_keys
                 && self.can_copy(entry)
                 && !entry.lines.all.iter().any(|line| self.secrets.is_in(line))

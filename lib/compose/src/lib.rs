@@ -42,6 +42,7 @@ mod standalone;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod together;
 mod variables;
 mod volume_policy;
 mod yaml;

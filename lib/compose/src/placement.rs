@@ -1,4 +1,4 @@
-//! The keys `x-near`, `x-apart`, `x-rebalance` and `x-rebalance-after` of a service.
+//! The keys `x-near`, `x-apart`, `x-together`, `x-rebalance` and `x-rebalance-after` of a service.
 
 use crate::error::Result;
 use crate::fields::{Fields, each};
@@ -6,7 +6,7 @@ use crate::node::Node;
 use crate::stack::Namespace;
 use shoal_wire::docker::affinity::{AFFINITY, Affinity};
 use shoal_wire::docker::labels::{Form, MILLISECONDS};
-use shoal_wire::docker::settings::{Rebalance, ServiceSettings};
+use shoal_wire::docker::settings::{Rebalance, ServiceSettings, Together};
 
 /// Adds the keys to what the labels have set. A service of the stack is named by its key, for which
 /// `is_own` is true.
@@ -22,6 +22,8 @@ pub(crate) fn add(
             affinity.service = stack.service(&affinity.service);
         }
     }
+    let together = service.word("x-together", &[Together::Data, Together::Stack, Together::Off]);
+    to.together = together.or(to.together);
     let mode = service.word("x-rebalance", &[Rebalance::Auto, Rebalance::Off]);
     to.rebalance = mode.unwrap_or(to.rebalance);
     let after = service.with("x-rebalance-after", |node| parsed(node, MILLISECONDS));

@@ -23,6 +23,7 @@
 //! * `judge` says whether requests speak against a version, and whether a route fails.
 //! * [`allocator`] chooses subnets, addresses and published ports.
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
+//! * [`together`] says which services share a node, and which node that is.
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
 //! * `platforms` plans builds in a cluster of several architectures, and says where an image can't
 //!   run.
@@ -98,6 +99,7 @@ pub mod service;
 mod slow_start;
 pub mod task;
 pub mod task_files;
+pub mod together;
 pub mod validate;
 pub mod volumes;
 

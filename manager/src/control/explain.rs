@@ -365,6 +365,7 @@ fn explain_absence(state: &State, service: &Service) -> Option<TaskExplanation> 
         node_id: None,
         last_node: None,
         is_followed: false,
+        tie: None,
         relations: Vec::new(),
     };
     let nodes = shoal_scheduler::explain(&cluster_of(state), &request);

@@ -216,6 +216,7 @@ fn make_changes(
             Some(stored) => {
                 let mut spec = service::pinned(state, spec, Some(&stored.spec));
                 spec.registry_auth.clone_from(&stored.spec.registry_auth);
+                shoal_rules::together::check_service(state, stored, &spec)?;
                 service::update(state, stored, spec, false, now)
             }
         });

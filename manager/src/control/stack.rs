@@ -77,7 +77,11 @@ impl Handler for GetStack {
 
 impl Handler for GetStackBasis {
     async fn handle(self, call: Call<'_>) -> Result<StackBasis, Failure> {
-        Ok(StackBasis { dialect: dialect::of_stack(call.state, &self.0) })
+        Ok(StackBasis {
+            dialect: dialect::of_stack(call.state, &self.0),
+            is_spread: dialect::is_spread(call.state, &self.0),
+            many_writers: dialect::many_writers(call.state, &self.0),
+        })
     }
 }
 

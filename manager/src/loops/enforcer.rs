@@ -1,13 +1,15 @@
 //! Takes tasks off nodes that no longer take them: drained ones, and those that no longer satisfy
-//! the constraints.
+//! the constraints. It also ends the tasks that have to follow their group to another node.
 //!
 //! The enforcer only ends tasks; the orchestrator makes their replacements. It leaves the tasks of
 //! unreachable nodes alone: a drain reaches them when they come back.
 
 use crate::runner::Reconciler;
 use shoal_model::command::StoreAction;
-use shoal_model::{Node, NodeId, Task, TaskState};
+use shoal_model::placement::Together;
+use shoal_model::{Node, NodeId, Service, Task, TaskState};
 use shoal_rules::task::placement_admits;
+use shoal_rules::together::Groups;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 use std::collections::BTreeSet;
@@ -16,6 +18,8 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub struct Enforcer {
     dirty: BTreeSet<NodeId>,
+    /// The stacks in which a group may have got another node.
+    stacks: BTreeSet<String>,
 }
 
 /// Whether `node` may go on running a task with this placement, whatever its load.
@@ -38,14 +42,44 @@ pub fn plan(state: &State, node_id: NodeId) -> Vec<StoreAction> {
         .collect()
 }
 
+fn linked_stack(service: &Service) -> Option<String> {
+    service.stack().filter(|_| service.spec.together != Together::Off).map(str::to_owned)
+}
+
+/// The stacks in which the change may leave tasks behind, or let them follow.
+fn regrouped_stacks(change: &Change, state: &State) -> Vec<String> {
+    let stack_of = |id| linked_stack(state.service(id)?);
+    match (&change.before, &change.after) {
+        (Some(Entity::Node(old)), Some(Entity::Node(new)))
+            if (old.takes_tasks(), old.disk_shortage())
+                != (new.takes_tasks(), new.disk_shortage()) =>
+        {
+            state.live_services().filter_map(linked_stack).collect()
+        }
+        (Some(Entity::Volume(old)), Some(Entity::Volume(new)))
+            if (old.node_id, old.is_closed()) != (new.node_id, new.is_closed()) =>
+        {
+            new.bound_slots.iter().filter_map(|slot| stack_of(slot.service_id)).collect()
+        }
+        (_, Some(Entity::Task(task))) if task.status.state == TaskState::Assigned => {
+            Vec::from_iter(stack_of(task.service_id))
+        }
+        (_, Some(Entity::Service(service))) => Vec::from_iter(linked_stack(service)),
+        (_, Some(Entity::Stack(stack))) => vec![stack.name.clone()],
+        _ => Vec::new(),
+    }
+}
+
 impl Reconciler for Enforcer {
     const NAME: &'static str = "constraint enforcer";
 
     fn reset(&mut self, state: &State) {
         self.dirty = state.nodes().map(|node| node.id).collect();
+        self.stacks = state.live_services().filter_map(linked_stack).collect();
     }
 
-    fn note(&mut self, change: &Change, _: &State) {
+    fn note(&mut self, change: &Change, state: &State) {
+        self.stacks.extend(regrouped_stacks(change, state));
         match &change.after {
             Some(Entity::Node(node)) => {
                 self.dirty.insert(node.id);
@@ -61,9 +95,18 @@ impl Reconciler for Enforcer {
 
     fn plan(&mut self, state: &State, _: Moment, _: &dyn IdSource) -> Pass {
         let dirty = std::mem::take(&mut self.dirty);
-        Pass {
-            actions: dirty.into_iter().flat_map(|id| plan(state, id)).collect(),
-            wake_after: None,
+        let mut actions: Vec<_> = dirty.into_iter().flat_map(|id| plan(state, id)).collect();
+        for stack in std::mem::take(&mut self.stacks) {
+            let mut groups = Groups::new(state);
+            let shared = groups.of_stack(&stack).iter().filter(|group| !group.is_single());
+            for task in shared.flat_map(|group| group.stragglers(state)) {
+                let end =
+                    StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown };
+                if !actions.contains(&end) {
+                    actions.push(end);
+                }
+            }
         }
+        Pass { actions, wake_after: None }
     }
 }

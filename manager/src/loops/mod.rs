@@ -43,6 +43,7 @@ mod silence;
 mod slowdown;
 #[cfg(test)]
 mod tests;
+mod ties;
 pub(crate) mod volume_stream;
 mod volume_waits;
 mod volumes;

@@ -2,15 +2,18 @@
 
 use super::rebalancer::Rebalancer;
 use super::silence::Silence;
+use super::ties::Ties;
 use super::volume_waits::{self, RemovedWriters};
 use crate::runner::Reconciler;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::network::Endpoint;
-use shoal_model::placement::AffinityKind;
+use shoal_model::placement::{AffinityKind, Together};
+use shoal_model::stack::Dialect;
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::{NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
 use shoal_rules::allocator::{Addresses, AllocationError};
 use shoal_rules::task::is_on_down_node;
+use shoal_rules::together::Groups;
 use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
@@ -56,6 +59,12 @@ pub fn cluster_of(state: &State) -> Cluster {
 
 /// What the scheduler needs to know of a task that waits for a node.
 pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
+    let group = Groups::new(state).of_service(task.service_id);
+    let tie = group.filter(|group| group.binds(state, task)).map(|it| Arc::new(it.tie(state)));
+    TaskRequest { tie, ..untied_request(state, task) }
+}
+
+fn untied_request(state: &State, task: &Task) -> TaskRequest {
     let mut request = TaskRequest { last_node: last_node(state, task), ..TaskRequest::from(task) };
     if let Some(service) = state.service(task.service_id).filter(|_| task.one_off.is_none()) {
         request.relations = state.relations(service);
@@ -202,8 +211,11 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     let mut beside = Vec::new();
     let mut others = Vec::new();
     let mut stranded = Vec::new();
+    let mut ties = Ties::new(state, now);
+    ties.keep_room(cluster);
     for task in waiting {
-        let request = request_of(state, task);
+        let mut request = untied_request(state, task);
+        request.tie = ties.of(cluster, task, &request);
         stranded.extend(state.tasks_beside(task).filter(|old| is_on_down_node(state, old)));
         match predecessor(state, task).filter(|old| !is_on_down_node(state, old)) {
             Some(old) => beside.push((request, old)),
@@ -211,6 +223,7 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
             None => others.push(request),
         }
     }
+    ties.free_room(cluster);
     let mut plan = Plan::default();
     let mut place = |cluster: &mut Cluster, requests: &[TaskRequest]| {
         // A task that its home refuses is placed like any other.
@@ -230,7 +243,14 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
         place(cluster, &[request]);
         cluster.upsert_task(old);
     }
+    if ties.has_groups() {
+        // The room of a group is kept from new tasks only, so it never holds up a replacement.
+        let first = others.extract_if(.., |it| it.tie.is_some() || it.last_node.is_some());
+        place(cluster, &Vec::from_iter(first));
+        ties.keep_room(cluster);
+    }
     place(cluster, &others);
+    ties.free_room(cluster);
     stranded.into_iter().for_each(|old| cluster.upsert_task(old));
     plan
 }
@@ -369,6 +389,21 @@ fn affinity_matters(change: &Change, state: &State) -> bool {
     }
 }
 
+/// Whether the change may alter the members of a group, or what they need.
+fn group_matters(change: &Change, state: &State) -> bool {
+    let is_linked = |service: &Service| service.spec.together != Together::Off;
+    match (&change.before, &change.after) {
+        (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
+            is_linked(old) || is_linked(new)
+        }
+        (Some(Entity::Stack(stack)), _) => {
+            stack.dialect == Dialect::Compose
+                || state.services_of_stack(&stack.name).into_iter().any(is_linked)
+        }
+        _ => false,
+    }
+}
+
 impl Reconciler for SchedulerLoop {
     const NAME: &'static str = "scheduler";
 
@@ -380,7 +415,7 @@ impl Reconciler for SchedulerLoop {
 
     fn note(&mut self, change: &Change, state: &State) {
         self.rebalancer.note(change);
-        self.relevant |= affinity_matters(change, state);
+        self.relevant |= affinity_matters(change, state) || group_matters(change, state);
         match (&change.before, &change.after) {
             (_, Some(Entity::Node(node))) => {
                 self.cluster.upsert_node(node);

@@ -187,6 +187,9 @@ pub struct Deployed {
     /// When it would be removed without it.
     #[serde(default, with = "Added::<9, 823>")]
     pub earlier_expires_at: Option<Timestamp>,
+    /// One sentence for each group of services that share a node, with the reason.
+    #[serde(default, with = "Added::<10, 13>")]
+    pub together: Vec<String>,
 }
 
 /// A stack that expires.

@@ -12,6 +12,7 @@ mod ready;
 mod replicas;
 mod resources;
 mod rule;
+mod tie;
 mod volume;
 
 pub(crate) use affinity::{AffinityFilter, Presence};
@@ -30,12 +31,14 @@ use ready::ReadyFilter;
 use replicas::ReplicasFilter;
 use resources::ResourceFilter;
 use shoal_model::task::Refusal;
+use tie::TieFilter;
 use volume::VolumeFilter;
 pub use volume::way_out;
 
 /// The filters of one request, in the order in which they are applied.
 pub(crate) struct Filters<'a> {
     ready: ReadyFilter,
+    tie: TieFilter<'a>,
     network: NetworkFilter,
     platform: PlatformFilter<'a>,
     constraints: ConstraintFilter<'a>,
@@ -53,6 +56,7 @@ impl<'a> Filters<'a> {
         let placement = &request.spec.placement;
         Self {
             ready: ReadyFilter,
+            tie: TieFilter(request.tie.as_deref()),
             network: NetworkFilter::new(request.networked),
             platform: PlatformFilter::new(&placement.platforms),
             constraints: ConstraintFilter::new(&placement.constraints),
@@ -79,8 +83,9 @@ impl<'a> Filters<'a> {
             && self.affinity.admits(candidate)
     }
 
-    fn all(&self) -> [&dyn Filter; 11] {
+    fn all(&self) -> [&dyn Filter; 12] {
         [
+            &self.tie,
             &self.ready,
             &self.platform,
             &self.constraints,

@@ -30,6 +30,9 @@ words! {
     pub enum Rebalance { Off = "off", Auto = "auto" }
     /// Whether containers live as Swarm's tasks do, or as Compose's containers do.
     pub enum Lifecycle { Swarm = "swarm", Compose = "compose" }
+    /// With which other tasks of its stack a service's tasks share a node: with none, with those
+    /// that mount the same data, or also with all that have `stack`.
+    pub enum Together { Off = "off", Data = "data", Stack = "stack" }
     /// Whether failing requests take a release back.
     pub enum Judge { On = "on", Off = "off" }
     /// What happens when a run of a job is due before the last one has ended.
@@ -50,6 +53,7 @@ objects! {
         near: Vec<Affinity>,
         /// The services that the tasks never share a place with. This binds those services too.
         apart: Vec<Affinity>,
+        together: Option<Together>,
         rebalance: Rebalance,
         /// How long a node must be stable before tasks are moved to it.
         rebalance_after_ms: Option<u64>,
@@ -176,6 +180,7 @@ impl ServiceSettings {
         to.optional("shoal.down-limit", &mut self.down_limit_ms, MILLISECONDS)?;
         to.plain("shoal.near", &mut self.near, AFFINITIES)?;
         to.plain("shoal.apart", &mut self.apart, AFFINITIES)?;
+        to.optional("shoal.together", &mut self.together, Form::plain("data, stack or off"))?;
         to.plain("shoal.rebalance", &mut self.rebalance, Form::plain("auto or off"))?;
         to.optional("shoal.rebalance-after", &mut self.rebalance_after_ms, MILLISECONDS)?;
         to.optional("shoal.update-deadline", &mut self.update_deadline_ms, MILLISECONDS_OR_ZERO)?;

@@ -162,6 +162,10 @@ objects! {
     pub struct StackBasis {
         /// The dialect of a file that names none.
         dialect: Dialect,
+        /// It has services, and none of them asks for one node for the whole stack.
+        spread: bool,
+        /// The volumes of which the user has said that several tasks may write them.
+        many_writers: Vec<String>,
     }
 
     /// Where a version came from. A text that is not known is empty. Events and alerts show all of
@@ -275,6 +279,8 @@ objects! {
         expires_at: Option<String>,
         /// When it would be removed without this deployment.
         earlier_expires_at: Option<String>,
+        /// One sentence for each group of services that share a node, with the reason.
+        together: Vec<String>,
     }
 
     /// A stack with its newest version.
@@ -433,7 +439,7 @@ objects! {
 impl StackBasis {
     /// That of a stack which does not exist yet, for a conversion that asks no cluster.
     pub fn of_new_stack() -> Self {
-        Self { dialect: Dialect::Compose }
+        Self { dialect: Dialect::Compose, ..Self::default() }
     }
 }
 

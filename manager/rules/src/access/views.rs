@@ -115,6 +115,7 @@ impl Censor<'_> {
     pub(super) fn deployed(self, mut deployed: Deployed) -> Deployed {
         deployed.plans = deployed.plans.into_iter().filter_map(|plan| self.plan(plan)).collect();
         self.texts(&mut deployed.warnings);
+        self.texts(&mut deployed.together);
         deployed
     }
 

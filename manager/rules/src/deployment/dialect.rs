@@ -4,8 +4,11 @@
 use crate::Failure;
 use shoal_model::control::request::DeployStack;
 use shoal_model::level;
+use shoal_model::placement::Together;
 use shoal_model::stack::Dialect;
+use shoal_model::volume::Protection;
 use shoal_store::State;
+use std::collections::BTreeSet;
 
 /// The dialect of a file for this stack that names none. A stack that has services and no versions
 /// was deployed by Docker's client.
@@ -15,6 +18,21 @@ pub fn of_stack(state: &State, name: &str) -> Dialect {
     }
     let is_new = state.live_services().all(|service| service.stack() != Some(name));
     if is_new && state.feature_level() >= level::V0_3 { Dialect::Compose } else { Dialect::Swarm }
+}
+
+/// Whether the stack has services, and none of them asks for one node for the whole stack.
+pub fn is_spread(state: &State, name: &str) -> bool {
+    let mut services = state.services_of_stack(name);
+    services.retain(|service| !service.pending_delete);
+    !services.is_empty() && services.iter().all(|it| it.spec.together != Together::Stack)
+}
+
+/// The volumes of which the stack's services say that several tasks may write them.
+pub fn many_writers(state: &State, name: &str) -> Vec<String> {
+    let live = state.services_of_stack(name).into_iter().filter(|it| !it.pending_delete);
+    let declared = live.flat_map(|service| &service.spec.volumes);
+    let open = declared.filter(|(_, policy)| policy.off.contains(&Protection::OneWriter));
+    BTreeSet::from_iter(open.map(|(volume, _)| volume)).into_iter().cloned().collect()
 }
 
 /// The dialect of the stack once the version counts.

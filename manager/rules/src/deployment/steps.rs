@@ -147,7 +147,8 @@ impl<'a> Steps<'a> {
                 format!("job `{name}` stays as it is: a rollback never runs a job again, and undoes no migration")
             }));
         }
-        let mut warnings = review::warnings(state, &spec, self.is_rollback);
+        let in_file = Vec::from_iter(self.services().into_iter().map(|it| it.spec.name.as_str()));
+        let mut warnings = review::warnings_in_file(state, &spec, self.is_rollback, &in_file);
         warnings.extend(detours::warnings(state, &spec));
         warnings.extend(self.preview.into_iter().flat_map(|_| preview::warnings(&wanted.spec)));
         warnings.extend(rollback::withheld_data_warnings(state, &spec));

@@ -2,7 +2,7 @@
 
 use crate::service::{live_service, pinned, previous_spec, try_out, update};
 use crate::volumes::review;
-use crate::{Failure, detours, guards, labels, validate};
+use crate::{Failure, detours, guards, labels, together, validate};
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{ReviewService, UpdateService};
 use shoal_model::{Timestamp, Version};
@@ -40,6 +40,9 @@ pub fn change(
     }
     if !is_current {
         return Err(Failure::out_of_date("service", &stored.spec.name));
+    }
+    if !rollback {
+        together::check_service(state, stored, &wanted)?;
     }
     match (rollback, canary) {
         (false, None) => update(state, stored, wanted, false, now),

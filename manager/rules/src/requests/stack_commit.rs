@@ -4,7 +4,7 @@ use crate::deployment::order::{is_restart_due, live, note_restarts, race_warning
 use crate::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
 use crate::deployment::{binds, canary, dialect, passwords, reversal};
 use crate::volumes::writers;
-use crate::{Failure, images, labels, preview, rollback, service};
+use crate::{Failure, images, labels, preview, rollback, service, together};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Rejection, StoreAction};
 use shoal_model::control::request::DeployStack;
@@ -301,6 +301,7 @@ pub fn trial(
         Ok(())
     })?;
     prune(copy, None)?;
+    outcome.together = together::check_stack(&at_start, copy.state(), steps.name)?;
     // Beside a canary, a service with data waits for the promotion.
     if stack.deployment.options.canary.is_none() {
         outcome.warnings.extend(race_warnings(&services, &at_start, copy.state()));

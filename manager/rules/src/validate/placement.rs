@@ -1,7 +1,7 @@
 //! Affinities and rebalancing.
 
 use super::{Invalid, duration, ensure, names};
-use shoal_model::placement::{AFFINITIES_MAX, Affinity, AffinityKind};
+use shoal_model::placement::{AFFINITIES_MAX, Affinity, AffinityKind, Together};
 use shoal_model::{ServiceMode, ServiceSpec};
 use shoal_scheduler::constraint::Key;
 use shoal_store::State;
@@ -17,6 +17,10 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
             format!("the tasks of this service are never moved: {why}; use `--rebalance off`");
         return Err(Invalid::new("Labels.shoal.rebalance", problem));
     }
+    let is_possible = spec.together == Together::Off || spec.mode != ServiceMode::Global;
+    ensure(is_possible, "Labels.shoal.together", || {
+        "a global service has a task on every node: use `off`".to_owned()
+    })?;
     ensure(spec.affinities.len() <= AFFINITIES_MAX, NEAR, || {
         format!("near and apart together may name at most {AFFINITIES_MAX} services")
     })?;

@@ -1,6 +1,7 @@
 //! Which nodes can have a volume's data, and run its tasks. Each refusal names the node and says
 //! what would help.
 
+use crate::together::{Groups, NoRoom};
 use shoal_model::node::DiskShortage;
 use shoal_model::sentence;
 use shoal_model::sentence::{Sentence, ToSentence};
@@ -42,6 +43,11 @@ pub enum UnfitNode {
         task: String,
         node: String,
         why: Misfit,
+    },
+    NoRoomForGroup {
+        group: String,
+        node: String,
+        why: Box<NoRoom>,
     },
     Silent {
         node: String,
@@ -103,6 +109,12 @@ impl ToSentence for UnfitNode {
             Self::NoRoom { task, node, why } => sentence!(
                 "`{task}` could not run on node `{node}`: {why}",
                 task = Sentence::name(task),
+                node = Sentence::public(node),
+                why = Sentence::unmarked(why)
+            ),
+            Self::NoRoomForGroup { group, node, why } => sentence!(
+                "{group}, but node `{node}` can't take all: {why}",
+                group = Sentence::unmarked(group),
                 node = Sentence::public(node),
                 why = Sentence::unmarked(why)
             ),
@@ -211,6 +223,13 @@ pub fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result<(), Un
             check_room(state, task, node, None)
         };
         room.map_err(|why| UnfitNode::NoRoom { task: task.name(), node: node.display_name(), why })
+    })?;
+    Groups::new(state).of_volume(volume).iter().try_for_each(|group| {
+        group.check_room(state, node, |_| true).map_err(|why| UnfitNode::NoRoomForGroup {
+            group: group.to_string(),
+            node: node.display_name(),
+            why: Box::new(why),
+        })
     })
 }
 
@@ -233,15 +252,17 @@ pub(crate) fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result
     Ok(())
 }
 
-/// The other volumes that must be on the same node as this one, because tasks mount them together.
+/// The other volumes that must be on the same node as this one, because tasks mount them together,
+/// or services that share a node do.
 pub fn companions<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
-    let beside = |volume: &Volume| {
+    let mut groups = Groups::new(state);
+    let mut beside = |volume: &Volume| {
         let tasks = state.volume_claimants(volume).into_iter().map(|(_, task)| task);
         let mounted = tasks.flat_map(|task| {
             let bound = state.volumes_bound_to(slot_of(task));
             bound.filter(move |volume| task.spec.mount_of(&volume.name).is_some())
         });
-        mounted.map(|it| &**it).collect::<Vec<&'a Volume>>()
+        mounted.map(|it| &**it).chain(groups.volumes_beside(volume)).collect::<Vec<&'a Volume>>()
     };
     let mut found = Vec::new();
     let mut seen = BTreeSet::from([volume.id]);

@@ -8,12 +8,22 @@ use shoal_store::State;
 /// What the user should know before a service gets `spec`. `is_rollback`: that is an earlier spec
 /// of the service.
 pub fn warnings(state: &State, spec: &ServiceSpec, is_rollback: bool) -> Vec<String> {
+    warnings_in_file(state, spec, is_rollback, &[])
+}
+
+/// As [`warnings`], for a service of a file. `in_file` are the names of all its services.
+pub(crate) fn warnings_in_file(
+    state: &State,
+    spec: &ServiceSpec,
+    is_rollback: bool,
+    in_file: &[&str],
+) -> Vec<String> {
     let mut warnings = Vec::from_iter(
         nested::update_warning(state, spec)
             .or_else(|| super::anonymous::update_warning(state, spec)),
     );
     if spec.task.named_volumes().next().is_some() {
-        warnings.extend(writers::warnings(state, spec));
+        warnings.extend(writers::warnings(state, spec, in_file));
         warnings.extend(taken_names(state, spec));
         warnings.extend(if is_rollback {
             protection::rollback_warnings(state, spec)

@@ -5,6 +5,7 @@
 //! `store::writers` keeps a volume to its one writer where tasks are assigned.
 
 use super::protection::mount_name;
+use crate::together::linking_volumes;
 use shoal_model::placement::AffinityKind;
 use shoal_model::volume::Protection;
 use shoal_model::{Service, ServiceMode, ServiceSpec, Volume};
@@ -30,6 +31,12 @@ pub enum SecondWriter {
          mount it read-only in all but one, or remove the other service first"
     )]
     Service { name: String, services: String },
+    #[error(
+        "several tasks of service `{service}` would write the one volume `{name}`. That suits uploads, but \
+         destroys a database. If it is safe, write `x-one-writer: false` under the volume and deploy again; \
+         otherwise run one replica, or give each its own volume with `{{{{.Task.Slot}}}}` in the name"
+    )]
+    Unconfirmed { name: String, service: String },
 }
 
 /// Checks that a service with this `spec` adds no writer to a volume that has one writer, and that
@@ -48,7 +55,28 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), SecondWrite
             check_alone(name, &writers)?;
         }
     }
-    Ok(())
+    let was_so = |name: &str| {
+        before.is_some_and(|before| written_by_replicas(state, before).any(|own| own == name))
+    };
+    match written_by_replicas(state, spec)
+        .find(|name| !expects_many_writers(spec, name) && !was_so(name))
+    {
+        Some(name) => {
+            Err(SecondWriter::Unconfirmed { name: name.to_owned(), service: spec.name.clone() })
+        }
+        None => Ok(()),
+    }
+}
+
+/// The volumes that several replicas are certain to write together, now or once the autoscaler has
+/// added some.
+fn written_by_replicas<'a>(
+    state: &'a State,
+    spec: &'a ServiceSpec,
+) -> impl Iterator<Item = &'a str> {
+    let may_grow = spec.autoscale.is_some_and(|range| range.max > 1);
+    linking_volumes(state, spec)
+        .filter(move |name| shares_among_tasks(spec, name) || (may_grow && spec.task.writes(name)))
 }
 
 /// Checks that the volume could be given one writer now.
@@ -89,14 +117,18 @@ fn has_one_writer(state: &State, spec: &ServiceSpec, writers: &[&ServiceSpec], n
         || volumes.iter().any(|volume| volume.policy.one_writer && stays(volume))
 }
 
-/// Names each writer that `spec` adds to a volume.
-pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+/// Names each writer that `spec` adds to a volume. `in_file` are the services of the same file,
+/// whose author has meant them to share it.
+pub(crate) fn warnings(state: &State, spec: &ServiceSpec, in_file: &[&str]) -> Vec<String> {
     let before = present_spec(state, spec);
     let service = &spec.name;
     let mut warnings = Vec::new();
     for name in spec.task.written_volumes().filter(|name| !expects_many_writers(spec, name)) {
         let by_spec = other_writers(state, spec, name).into_iter().map(|other| other.name.as_str());
-        let others: BTreeSet<_> = by_spec.chain(running_writers(state, spec, name)).collect();
+        let others: BTreeSet<_> = by_spec
+            .chain(running_writers(state, spec, name))
+            .filter(|it| !in_file.contains(it))
+            .collect();
         if starts_writing(before, spec, name) && !others.is_empty() {
             warnings.push(format!(
                 "`{service}` is a second writer of volume `{name}`, beside {}. That suits shared files, but \
@@ -129,8 +161,19 @@ pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a Volu
         let writing = replicas.filter(|task| task.spec.writes(&volume.name));
         let mut others = writing.filter_map(|task| state.service(task.service_id));
         let age = |service: &Service| (service.meta.created_at, service.id);
-        let older = others.find(|other| !other.pending_delete && age(other) < age(service))?;
+        let older = others.find(|other| {
+            !other.pending_delete
+                && age(other) < age(service)
+                && !is_of_one_file(state, service, other)
+        })?;
         Some((&**volume, &**older))
+    })
+}
+
+fn is_of_one_file(state: &State, one: &Service, other: &Service) -> bool {
+    one.stack().and_then(|name| state.stack_by_name(name)).is_some_and(|stack| {
+        let members = &stack.deployment.members;
+        [one, other].iter().all(|service| members.iter().any(|it| it.name == service.spec.name))
     })
 }
 

@@ -5,6 +5,7 @@ use shoal_model::{Node, Service, Task, TaskState, Timestamp};
 use shoal_rules::orchestrator::is_current;
 use shoal_rules::requests::rebalance::is_updating;
 use shoal_rules::task::in_rotation;
+use shoal_rules::together::Groups;
 use shoal_scheduler::{Cluster, Levelling, Relation, Relief, TaskRequest, best_move};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -56,6 +57,7 @@ pub(super) fn find(
         || service.pending_delete
         || service.spec.why_immovable().is_some()
         || is_updating(service)
+        || Groups::new(state).of_service(service.id).is_some()
     {
         return Finding::Level;
     }

@@ -22,6 +22,7 @@ mod running;
 mod scripts;
 mod stack_reversals;
 mod stacks;
+mod together;
 mod updates;
 mod verdicts;
 mod volume_agents;

@@ -165,7 +165,7 @@ fn networks(world: &World, options: &[&str]) -> Vec<NetworkAttachment> {
     places.collect()
 }
 
-fn service(name: &str, mode: &str, options: &[&str]) -> ServiceSpec {
+pub(super) fn service(name: &str, mode: &str, options: &[&str]) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: name.to_owned(),
         mode: match mode {

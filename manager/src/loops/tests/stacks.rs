@@ -8,6 +8,7 @@ use crate::runner::Reconciler as _;
 use crate::testing::CountingIds;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::control::Deployed;
 use shoal_model::control::request::DeployStack;
 use shoal_model::mount::MountOptions;
 use shoal_model::netstate::STACK_LABEL;
@@ -21,7 +22,7 @@ use shoal_model::{DeploymentId, Labels, Meta, SecretId, ServiceSpec, TaskState};
 use shoal_rules::deployment::steps::Steps;
 use shoal_rules::requests::stack::EXPIRY;
 use shoal_rules::requests::stack_commit::{next_stack, trial};
-use shoal_rules::{Moment, preview};
+use shoal_rules::{Failure, Moment, preview};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -246,6 +247,14 @@ fn hold_db(world: &mut World, version: &str) {
 }
 
 pub(super) fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions) {
+    try_deploy(world, items, options).unwrap();
+}
+
+pub(super) fn try_deploy(
+    world: &mut World,
+    items: Vec<Item>,
+    options: DeployOptions,
+) -> Result<Deployed, Failure> {
     let follows = world.state.stack_by_name("shop").map(|stack| stack.current.deployment_id);
     let id = DeploymentId::from_bits(world.state.version().0.into());
     let name = "shop".to_owned();
@@ -276,12 +285,13 @@ pub(super) fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions
         ids: &*ids,
     };
     let stack = next_stack(&world.state, &steps, &request, None).unwrap();
-    trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone())
-        .unwrap();
+    let deployed =
+        trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone())?;
     let write = if follows.is_some() { StoreAction::Update } else { StoreAction::Create };
     world.apply([parts(id, &request.items), vec![write(Object::Stack(Box::new(stack)))]].concat());
     // The same request now follows a deployment that is no longer the newest.
     next_stack(&world.state, &steps, &request, None).unwrap_err();
+    Ok(deployed)
 }
 
 fn parts(deployment_id: DeploymentId, items: &[Item]) -> Vec<StoreAction> {

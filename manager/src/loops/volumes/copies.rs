@@ -7,6 +7,7 @@ use shoal_model::volume::{DataSource, Layout};
 use shoal_model::{Availability, Node, NodeId, Service, Volume};
 use shoal_rules::Pass;
 use shoal_rules::task::placement_admits;
+use shoal_rules::together::Groups;
 use shoal_rules::volumes::changes::operation;
 use shoal_rules::volumes::failover::sound_copies;
 use shoal_rules::volumes::group;
@@ -167,7 +168,9 @@ fn choose(
 fn meeting_nodes(inputs: &Inputs<'_>, volume: &Volume, good: &[StandbyCopy]) -> Vec<NodeId> {
     let weight =
         |member: &Volume| (member.policy.copies.as_ref().map(|copies| copies.count), member.id);
-    let first = group::others(inputs.state, volume).into_iter().max_by_key(|other| weight(other));
+    let mut others = group::others(inputs.state, volume);
+    others.extend(Groups::new(inputs.state).volumes_beside(volume));
+    let first = others.into_iter().max_by_key(|other| weight(other));
     let Some(first) = first.filter(|first| weight(first) > weight(volume)) else {
         return Vec::new();
     };
@@ -225,8 +228,8 @@ fn services<'a>(
     volume: &'a Volume,
 ) -> impl Iterator<Item = &'a Service> + use<'a> {
     let state = inputs.state;
-    volume
-        .bound_slots
-        .iter()
-        .filter_map(move |slot| state.service(slot.service_id).map(|service| &**service))
+    let groups = Groups::new(state).of_volume(volume);
+    let linked: Vec<_> = groups.iter().flat_map(|group| group.services()).collect();
+    let bound = volume.bound_slots.iter().filter_map(move |slot| state.service(slot.service_id));
+    bound.map(|service| &**service).chain(linked)
 }

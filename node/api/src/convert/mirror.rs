@@ -44,6 +44,7 @@ both_ways!(shoal_model::volume::Protection, wire::volume_policy::Protection:
     Backups Schedule Rehearsals Copies Failover Apart OneWriter);
 both_ways!(shoal_model::cluster::CloudMetadata, wire::settings::CloudMetadata: Closed Open);
 both_ways!(shoal_model::lifecycle::Lifecycle, wire::settings::Lifecycle: Swarm Compose);
+both_ways!(shoal_model::placement::Together, wire::settings::Together: Off Data Stack);
 both_ways!(schedule::Overlap, wire::settings::Overlap: Skip Queue Replace);
 both_ways!(shoal_model::NodeRole, wire::node::NodeRole: Worker Manager);
 both_ways!(node::Availability, wire::node::Availability: Active Pause Drain);

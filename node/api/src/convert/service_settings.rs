@@ -34,6 +34,7 @@ pub(super) fn read(
     spec.down_limit_ms = settings.down_limit_ms;
     let near = read_affinities(settings.near, AffinityKind::Near);
     spec.affinities = near.chain(read_affinities(settings.apart, AffinityKind::Apart)).collect();
+    spec.together = settings.together.unwrap_or_default().mirror();
     spec.auto_rebalance = settings.rebalance == Rebalance::Auto;
     spec.rebalance_after_ms = settings.rebalance_after_ms;
     spec.update_deadline_ms = settings.update_deadline_ms;
@@ -70,6 +71,7 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         down_limit_ms: spec.down_limit_ms,
         near: write_affinities(spec, AffinityKind::Near),
         apart: write_affinities(spec, AffinityKind::Apart),
+        together: Some(spec.together.mirror()).filter(|it| !is_default(it)),
         rebalance: if spec.auto_rebalance { Rebalance::Auto } else { Rebalance::Off },
         rebalance_after_ms: spec.rebalance_after_ms,
         update_deadline_ms: spec.update_deadline_ms,

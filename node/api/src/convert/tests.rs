@@ -184,6 +184,7 @@ fn full_service() -> ServiceSpec {
     (spec.auto_rebalance, spec.rebalance_after_ms) = (true, Some(90_000));
     spec.has_rollback = true;
     spec.update_deadline_ms = Some(0);
+    spec.together = shoal_model::placement::Together::Data;
     spec.drain_timeout_ms = Some(45_000);
     let probe =
         shoal_model::probe::Probe { check: "tcp:1".into(), retries: 2, ..Default::default() };
@@ -203,8 +204,7 @@ fn full_service() -> ServiceSpec {
     let container = &mut spec.task.container;
     container.command = vec!["a".into()];
     container.groups = vec!["g".into()];
-    container.tty = true;
-    container.open_stdin = true;
+    (container.tty, container.open_stdin) = (true, true);
     container.read_only = true;
     container.no_new_privileges = true;
     container.oom_score_adj = -5;

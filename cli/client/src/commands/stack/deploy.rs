@@ -5,7 +5,7 @@ use super::builds::DueBuild;
 use super::files::{self, Loaded};
 use super::objects::warn;
 use super::{builds, exposure, image_names, images, readiness, release, rights, summary, watch};
-use super::{existing_data, from_docker};
+use super::{existing_data, from_docker, writers};
 use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
@@ -41,6 +41,7 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
         print(&rights::of_stack(&loaded))?;
     }
     check_prune(&loaded.stack, &options)?;
+    writers::confirm(&mut loaded.stack)?;
     if let Some(text) = &args.promote_after {
         set_promotion(&mut loaded.stack, text)?;
     }

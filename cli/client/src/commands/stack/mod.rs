@@ -26,6 +26,7 @@ mod summary;
 mod updates;
 mod versions;
 mod watch;
+mod writers;
 
 pub(super) use deploy::deploy;
 pub(crate) use edit::deploy_edit;

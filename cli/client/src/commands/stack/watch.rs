@@ -50,6 +50,9 @@ pub(super) async fn report(
 ) -> Result<()> {
     deployed.warnings.iter().for_each(warn);
     print(&deployed.changes.iter().map(|change| describe(change, flags.plan)).collect::<String>())?;
+    if flags.plan || (deployed.version == 1 && !flags.quiet) {
+        deployed.together.iter().try_for_each(|line| print(&format!("{line}\n")))?;
+    }
     if flags.plan {
         print(&previews::plan(stack, &deployed).unwrap_or_default())?;
         return plan::report(&Plan { services: deployed.services, warnings: Vec::new() });
@@ -230,7 +233,7 @@ impl Watcher<'_> {
             let verb = if service.existed { "Updating" } else { "Creating" };
             print(&format!("{verb} service {name}\n"))?;
         }
-        if service.became_job && is_changed && self.new_jobs.insert(name.clone()) {
+        if service.became_job && self.new_jobs.insert(name.clone()) {
             self.board.clear();
             print(&format!(
                 "Service {name} has exited with 0 and has no `restart`, so it is a job: it runs again \

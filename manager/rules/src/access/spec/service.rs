@@ -33,6 +33,8 @@ impl<'a> Check<'a> {
             routes,
             volumes,
             affinities,
+            // It binds only services of the same stack.
+            together: _,
             // These concern the registry of the image, and are checked with it.
             registry_auth: _,
             follow_image_s: _,

@@ -91,7 +91,7 @@ async fn basis(api: Api, call: V1) -> ApiResult<wire::StackBasis> {
         stack::Dialect::Swarm => wire::Dialect::Swarm,
         stack::Dialect::Compose => wire::Dialect::Compose,
     };
-    Ok(wire::StackBasis { dialect })
+    Ok(wire::StackBasis { spread: basis.is_spread, many_writers: basis.many_writers, dialect })
 }
 
 async fn content(api: Api, call: V1<wire::ContentQuery>) -> ApiResult<wire::StackContent> {
@@ -227,6 +227,7 @@ fn answer(
         changes: deployed.changes.into_iter().map(stack_out::change).collect(),
         services,
         unchanged: deployed.unchanged,
+        together: deployed.together,
         expires_at: deployed.expires_at.map(|at| at.rfc3339()),
         earlier_expires_at: deployed.earlier_expires_at.map(|at| at.rfc3339()),
     }

@@ -1,0 +1,28 @@
+//! Asks the user whether several replicas may write one volume.
+
+use crate::commands::prune;
+use crate::error::{CliError, Result};
+use shoal_compose::Stack;
+use std::io::IsTerminal as _;
+
+/// Puts the answers into the specs, where the stack remembers them. Without a terminal nobody is
+/// asked, and the leader's refusal names the key that answers.
+pub(super) fn confirm(stack: &mut Stack) -> Result<()> {
+    if !std::io::stdin().is_terminal() {
+        return Ok(());
+    }
+    for (volume, service) in stack.unconfirmed_volumes() {
+        eprintln!(
+            "The replicas of {service} will all write the one volume {volume}. That suits uploads, \
+             but destroys a database."
+        );
+        if !prune::confirm()? {
+            return Err(CliError::Refused(format!(
+                "nothing was changed: run one replica of `{service}`, or give each its own volume \
+                 with `{{{{.Task.Slot}}}}` in the volume's `name`"
+            )));
+        }
+        stack.allow_writers(&volume);
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Refuses a change after which a group could not run on one node.
+//!
+//! A stack is checked as a whole, because its services may contradict each other on the way from
+//! one version to the next. What was wrong before is not refused, so that it can be mended.
+
+use super::group::{Group, Member, grouped, stored_members};
+use super::home::candidates;
+use super::room::summary;
+use crate::Failure;
+use shoal_model::placement::{AffinityKind, Together};
+use shoal_model::{Service, ServiceSpec, Task};
+use shoal_store::State;
+use std::collections::BTreeMap;
+
+/// Checks a version that takes a stack from one state to the other, and says what shares a node.
+pub(crate) fn check_stack(
+    before: &State,
+    after: &State,
+    stack: &str,
+) -> Result<Vec<String>, Failure> {
+    let groups = grouped(stored_members(after, stack));
+    let known = problems(before, &grouped(stored_members(before, stack)), Some(stack));
+    refuse_new(&known, problems(after, &groups, Some(stack)))?;
+    let shared = groups.iter().filter(|group| !group.is_single());
+    Ok(shared.map(|group| group.describe(usize::MAX)).collect())
+}
+
+/// Checks a change of one service, such as that of its replicas.
+pub fn check_service(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(), Failure> {
+    if spec.together == Together::Off {
+        return Ok(());
+    }
+    let [known, found] = [&stored.spec, spec].map(|spec| {
+        let mut members = stored.stack().map(|it| stored_members(state, it)).unwrap_or_default();
+        members.retain(|member| member.spec.name != spec.name);
+        members.push(Member::new(state, spec));
+        problems(state, &grouped(members), stored.stack())
+    });
+    refuse_new(&known, found)
+}
+
+fn refuse_new(known: &[String], mut found: Vec<String>) -> Result<(), Failure> {
+    found.retain(|problem| !known.contains(problem));
+    if found.is_empty() { Ok(()) } else { Err(Failure::precondition(found.join("\n"))) }
+}
+
+fn problems(state: &State, groups: &[Group<'_>], stack: Option<&str>) -> Vec<String> {
+    let each = groups.iter().filter(|group| !group.is_single()).filter_map(|group| {
+        let why = kept_apart(group)
+            .or_else(|| port_clash(group))
+            .or_else(|| lack_of_node(state, group, stack))?;
+        Some(format!("{group}, but {why}"))
+    });
+    each.collect()
+}
+
+fn kept_apart(group: &Group<'_>) -> Option<String> {
+    group.members.iter().find_map(|member| {
+        let name = &member.spec.name;
+        let limit = member.spec.task.placement.max_replicas_per_node;
+        if (1..member.tasks_max()).contains(&limit) {
+            return Some(format!(
+                "`{name}` may have only {limit} per node: raise `max_replicas_per_node`, or give each \
+                 replica its own data with `x-together: off`"
+            ));
+        }
+        let rule = member.spec.affinities.iter().find(|rule| {
+            rule.kind == AffinityKind::Apart
+                && !rule.is_preference
+                && (rule.service != *name || member.tasks_max() > 1)
+                && group.members.iter().any(|other| other.spec.name == rule.service)
+        })?;
+        Some(format!("`{name}` has `{rule}`: remove that rule, or what they share"))
+    })
+}
+
+fn port_clash(group: &Group<'_>) -> Option<String> {
+    let mut holders = BTreeMap::new();
+    for member in group.members.iter().filter(|it| it.spec.job.is_none() && it.tasks_max() > 0) {
+        let name = &member.spec.name;
+        for (protocol, port) in member.spec.host_ports() {
+            let who = match holders.insert((protocol, port), name) {
+                Some(other) if other != name => format!("`{other}` and `{name}`"),
+                _ if member.tasks_max() > 1 => format!("several tasks of `{name}`"),
+                _ => continue,
+            };
+            return Some(format!(
+                "{who} need its port {port}/{}: publish that port once, or without `mode: host`",
+                protocol.as_str()
+            ));
+        }
+    }
+    None
+}
+
+/// A node that is down or drained counts, because that passes. So does the room that the stack's
+/// other tasks take, because the same change may free it.
+fn lack_of_node(state: &State, group: &Group<'_>, stack: Option<&str>) -> Option<String> {
+    let data = match group.data(state) {
+        Ok(data) => data,
+        Err(split) => {
+            let (why, fix) = split.explain(state);
+            return Some(format!("{why}: {fix}"));
+        }
+    };
+    let stays = |task: &Task| {
+        task.stack() != stack && state.service(task.service_id).is_some_and(|it| !it.pending_delete)
+    };
+    let each = candidates(state, &data)
+        .map(|node| Some((node, group.check_room(state, node, stays).err()?)));
+    let refused = each.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())?;
+    let reasons = summary(refused.into_iter());
+    Some(match data.first() {
+        Some(volume) => format!(
+            "the node of their data can't take all ({reasons}): change that, or first move them with \
+             `shoal volume move {} NODE`, after removing any constraint that holds them there",
+            volume.name
+        ),
+        None => format!(
+            "no node can take all ({reasons}): change their constraints, ports or reservations, or add a node"
+        ),
+    })
+}

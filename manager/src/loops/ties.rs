@@ -1,0 +1,130 @@
+//! The part of the scheduler's pass that keeps each [group](shoal_rules::together) on one node.
+//!
+//! A *placeholder* is a request that reserves what several members need. The scheduler places it
+//! like a task, which chooses a group's node, or keeps room there for members that `depends_on`
+//! releases later. It is only in the scheduler's view, and only during one pass.
+
+use shoal_model::{NodeId, ServiceId, Task, TaskId, TaskSpec, Timestamp};
+use shoal_rules::together::{Group, Groups, Needs};
+use shoal_scheduler::{Cluster, TaskRequest, Tie, schedule};
+use shoal_store::State;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The nodes of the groups during one pass.
+pub(super) struct Ties<'a> {
+    state: &'a State,
+    now: Timestamp,
+    groups: Groups<'a>,
+    /// The groups that were looked at, by the name of the first member.
+    known: BTreeMap<&'a str, (Rc<Group<'a>>, Arc<Tie>)>,
+    /// The placeholders that are in the view have the ids from 1 to this.
+    placeholders: u128,
+}
+
+impl<'a> Ties<'a> {
+    /// Begins with the groups that have a node, and wait for further members.
+    pub(super) fn new(state: &'a State, now: Timestamp) -> Self {
+        let mut groups = Groups::new(state);
+        let mut known = BTreeMap::new();
+        for stack in state.stacks().filter(|stack| stack.current.state.is_running()) {
+            for group in groups.of_stack(&stack.name) {
+                if awaited(group) != Needs::default() && group.home(state).is_some() {
+                    known.insert(key(group), (Rc::clone(group), Arc::new(group.tie(state))));
+                }
+            }
+        }
+        Self { state, now, groups, known, placeholders: 0 }
+    }
+
+    /// The tie of a task. The first task of a group that has no node chooses one for all.
+    pub(super) fn of(
+        &mut self,
+        cluster: &mut Cluster,
+        task: &Task,
+        request: &TaskRequest,
+    ) -> Option<Arc<Tie>> {
+        let state = self.state;
+        let group = self.groups.of_service(task.service_id).filter(|it| it.binds(state, task))?;
+        if let Some((_, tie)) = self.known.get(key(&group)) {
+            return Some(Arc::clone(tie));
+        }
+        let mut tie = group.tie(state);
+        if group.home(state).is_none() {
+            let mut whole = self.placeholder(&group, group.needs(|_| true), Arc::new(tie.clone()));
+            whole.networked = request.networked;
+            whole.relations.extend(request.relations.iter().filter(|it| !it.is_rule()).cloned());
+            whole.last_node = request.last_node;
+            // With only one node there is nothing to choose, and its own refusals say more.
+            let only = tie.nodes.first().copied().filter(|_| tie.nodes.len() == 1);
+            let chosen = self.place(cluster, whole).or(only);
+            if chosen.is_none() && !tie.nodes.is_empty() {
+                tie.reason.push_str(", but none has room for all now");
+            }
+            tie.nodes = Vec::from_iter(chosen);
+        }
+        let tie = Arc::new(tie);
+        self.known.insert(key(&group), (group, Arc::clone(&tie)));
+        Some(tie)
+    }
+
+    /// Whether any group takes part in this pass.
+    pub(super) fn has_groups(&self) -> bool {
+        !self.known.is_empty()
+    }
+
+    /// Keeps room for the members that do not exist yet, until [`Self::free_room`].
+    pub(super) fn keep_room(&mut self, cluster: &mut Cluster) {
+        for (group, tie) in self.known.clone().into_values() {
+            let needs = awaited(&group);
+            if needs != Needs::default() {
+                let request = self.placeholder(&group, needs, tie);
+                self.place(cluster, request);
+            }
+        }
+    }
+
+    /// Takes all placeholders out of the view.
+    pub(super) fn free_room(&mut self, cluster: &mut Cluster) {
+        for bits in 1..=std::mem::take(&mut self.placeholders) {
+            cluster.release(ServiceId::MAX, TaskId::from_bits(bits));
+        }
+    }
+
+    fn place(&self, cluster: &mut Cluster, request: TaskRequest) -> Option<NodeId> {
+        schedule(cluster, &[request], self.now).placements.pop().map(|(_, node_id)| node_id)
+    }
+
+    fn placeholder(&mut self, group: &Group<'_>, needs: Needs, tie: Arc<Tie>) -> TaskRequest {
+        self.placeholders += 1;
+        let mut spec = TaskSpec { generic_resources: needs.generic, ..TaskSpec::default() };
+        spec.resources.reservations = needs.resources;
+        // The node must have the plugins of all members. Without a slot, no volume is bound.
+        let mounts = group.members.iter().flat_map(|member| &member.spec.task.container.mounts);
+        spec.container.mounts.extend(mounts.filter(|mount| mount.plugin().is_some()).cloned());
+        TaskRequest {
+            task_id: TaskId::from_bits(self.placeholders),
+            service_id: ServiceId::MAX,
+            service_name: key(group).to_owned(),
+            slot: 0,
+            spec_version: 0,
+            spec: Arc::new(spec),
+            host_ports: needs.ports,
+            networked: false,
+            node_id: None,
+            last_node: None,
+            is_followed: false,
+            relations: Vec::new(),
+            tie: Some(tie),
+        }
+    }
+}
+
+fn awaited(group: &Group<'_>) -> Needs {
+    group.needs(|member| member.service.is_none())
+}
+
+fn key<'a>(group: &Group<'a>) -> &'a str {
+    group.members.first().map_or("", |member| member.spec.name.as_str())
+}
