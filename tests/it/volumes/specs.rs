@@ -16,6 +16,11 @@ mod ci {
     }
 
     #[test]
+    fn root_one_name_is_one_volume_and_linked_services_start_and_move_together() {
+        story(1, "volumes/together uploads socket from_swarm");
+    }
+
+    #[test]
     fn root_only_an_explicit_off_ends_the_protection_of_a_volume() {
         story(1, "volumes/declarations protection");
     }

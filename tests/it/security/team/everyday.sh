@@ -16,7 +16,7 @@ services:
     deploy:
       update_config: {monitor: 100ms}
       placement: {constraints: [node.role == worker]}
-volumes: {data: {}}
+volumes: {data: {x-one-writer: false}}
 secrets:
   password: {file: ./password}
 END
