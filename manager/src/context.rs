@@ -16,6 +16,7 @@ use shoal_rules::{Failure, IdSource};
 use shoal_store::consensus::{Consensus, ProposeError, WallClock};
 use shoal_store::{State, Store};
 use shoal_transport::IdentityHandle;
+use shoal_transport::query::Nodes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{RwLock, watch};
@@ -55,6 +56,8 @@ pub struct Context {
     pub providers: Providers,
     /// `None` in a manager without a host.
     pub registries: Option<Arc<dyn Registries>>,
+    /// The way to ask nodes. `None` in a manager without a host.
+    pub nodes: Option<Nodes>,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
     /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not
@@ -90,6 +93,7 @@ impl Context {
             ingress: watch::Sender::default(),
             providers: Providers::default(),
             registries: None,
+            nodes: None,
             budgets: Budgets::default(),
             turns: Arc::default(),
             author: None,

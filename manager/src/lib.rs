@@ -36,6 +36,7 @@
 //!   through `judgements`, in memory. Only the sums behind a verdict are stored.
 //! * `loops::slowdown` lengthens the heartbeat period and the timeouts of a large cluster. All code
 //!   therefore takes these times from `State::heartbeats`.
+//! * `host_paths` asks the nodes which of the paths that tasks bind they have.
 //! * `automation` scales services by their load and follows the tags of images. It asks nodes and
 //!   registries through the `Host` that the daemon supplies, and the decision itself is a pure
 //!   function. A count that the autoscaler sets creates no new version of the service, and a user's
@@ -103,6 +104,7 @@ pub mod dispatcher;
 pub mod dns_providers;
 mod entrance;
 pub mod events;
+mod host_paths;
 mod images;
 mod issuer;
 pub mod judgements;

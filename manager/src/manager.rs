@@ -326,7 +326,9 @@ impl ManagerHandle {
         host: Option<Host>,
     ) -> Self {
         let registries = host.as_ref().map(|host| Arc::clone(&host.registries));
-        let context = Context { registries, ..context };
+        let sources = host.map(|host| Arc::new(host.connect(&context, node_id)));
+        let nodes = sources.as_ref().map(|sources| sources.nodes.clone());
+        let context = Context { registries, nodes, ..context };
         let control = ControlApi::new(context.clone(), Arc::clone(&connector), node_id);
         let dispatcher = Dispatcher::new(context.clone());
         Self {
@@ -336,7 +338,7 @@ impl ManagerHandle {
                 control,
                 dispatcher,
                 images: Tracker::new(context.clone()),
-                sources: host.map(|host| Arc::new(host.connect(&context, node_id))),
+                sources,
                 ca: CaServer::new(context.clone(), Arc::clone(&connector)),
                 roles: RoleManager::new(context.clone(), node_id),
                 context,
@@ -457,6 +459,7 @@ impl ManagerHandle {
             let floating =
                 crate::entrance::floating::run(parts.context.clone(), sources.nodes.clone());
             parts.tasks.spawn(floating.boxed());
+            parts.tasks.spawn(crate::host_paths::run(parts.context.clone()).boxed());
             parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());
             parts.tasks.spawn(
                 crate::entrance::reachability::run(parts.context.clone(), sources.nodes.clone())

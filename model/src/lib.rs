@@ -74,6 +74,7 @@ pub mod floating;
 mod go_template;
 pub mod hash;
 pub mod history;
+pub mod host_path;
 pub mod id;
 pub mod images;
 pub mod indexed_map;

@@ -345,6 +345,7 @@ impl Redact for TaskSpec {
             node_network: self.node_network,
             local_networks: self.local_networks,
             generic_resources: self.generic_resources,
+            binds: self.binds,
             ..Self::default()
         }
     }

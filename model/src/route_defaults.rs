@@ -43,7 +43,12 @@ impl Defaults {
         self != Self::Swarm
             && self.is_routed(spec)
             && spec.job.is_none()
-            && !spec.task.container.mounts.iter().any(holds_data)
+            && !spec
+                .task
+                .container
+                .mounts
+                .iter()
+                .any(|it| holds_data(it) && !spec.task.binds_no_data(it))
             && spec.endpoint.ports.iter().all(|port| port.mode != PublishMode::Host)
     }
 }

@@ -93,6 +93,8 @@ pub enum Method {
     RaftRejoin = 160,
     /// Raft: the leader tells a member that its log lacks an entry that it has acknowledged.
     RaftLogLost = 161,
+    /// What the node has at some paths ([`crate::host_path::InspectPaths`]).
+    InspectPaths = 92,
     /// What the node's Docker has of a project, or a step of its move. Request and answer are JSON
     /// text.
     Docker = 170,
@@ -116,7 +118,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 45] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -145,6 +147,7 @@ impl Method {
         Self::Usage,
         Self::TaskLoads,
         Self::MissingPaths,
+        Self::InspectPaths,
         Self::Resources,
         Self::Images,
         Self::Pieces,
@@ -198,6 +201,7 @@ impl Method {
             | Self::Usage
             | Self::TaskLoads
             | Self::MissingPaths
+            | Self::InspectPaths
             | Self::Resources
             | Self::TakeImage
             | Self::ListBackups

@@ -4,6 +4,7 @@
 //! Field by field these follow Docker's `ServiceSpec` (Engine API 1.51); durations are in
 //! nanoseconds, as there.
 
+use crate::host_path::{BindData, BindRule, DOCKER_SOCKETS, HostBind};
 use crate::network::NetworkAttachment;
 use crate::probe::{Probe, ProbeKind};
 use crate::redacted::Redacted;
@@ -160,6 +161,9 @@ pub struct TaskSpec {
     pub readiness: Option<Probe>,
     /// Decides whether its container is restarted, in place of the health check.
     pub liveness: Option<Probe>,
+    /// The rules of its binds, by the target of the mount. One without such a mount has no effect.
+    #[serde(default, with = "crate::codec::Setting::<10, 40>")]
+    pub binds: BTreeMap<String, BindRule>,
 }
 
 /// A network that every node has.
@@ -622,9 +626,35 @@ impl TaskSpec {
     pub fn writes_data(&self) -> bool {
         self.container.mounts.iter().any(|mount| match &mount.kind {
             MountKind::Volume { name, .. } => !name.is_empty() && !mount.read_only,
-            MountKind::Bind { .. } => !mount.read_only,
+            MountKind::Bind { .. } => !mount.read_only && !self.binds_no_data(mount),
             MountKind::Tmpfs { .. } => false,
         })
+    }
+
+    /// Whether the mount is a bind whose rule says that it holds no data, as a socket does.
+    pub fn binds_no_data(&self, mount: &Mount) -> bool {
+        matches!(mount.kind, MountKind::Bind { .. })
+            && self.binds.get(&mount.target).is_some_and(|rule| rule.data == BindData::None)
+    }
+
+    /// Its binds, each with its rule.
+    pub fn host_binds(&self) -> impl Iterator<Item = HostBind<'_>> {
+        self.container.mounts.iter().filter_map(|mount| {
+            let MountKind::Bind { source, .. } = &mount.kind else { return None };
+            Some(HostBind {
+                source,
+                target: &mount.target,
+                is_writable: !mount.read_only,
+                is_provided: mount.options.create_source
+                    || DOCKER_SOCKETS.contains(&source.as_str()),
+                rule: self.binds.get(&mount.target).copied(),
+            })
+        })
+    }
+
+    /// The paths whose data is on one node for all tasks that bind them.
+    pub fn linking_paths(&self) -> impl Iterator<Item = &str> {
+        self.host_binds().filter(|bind| bind.data() == Some(BindData::One)).map(|bind| bind.source)
     }
 
     /// The probes that it has.

@@ -3,9 +3,11 @@
 use crate::eligibility::{EligibilityCache, NodeBits};
 use crate::node::uncommitted;
 use crate::node::{Candidate, NodeEntry, PortHolder};
+use crate::paths::PathLimit;
 use crate::request::{TaskRequest, host_ports};
 use crate::task_map::TaskMap;
 use crate::volumes::Volumes;
+use shoal_model::host_path::HostPath;
 use shoal_model::resources::generic_needs;
 use shoal_model::spec::{Placement, Protocol};
 use shoal_model::{
@@ -61,6 +63,7 @@ pub struct Cluster {
     /// little is moved when the table grows.
     services: HashMap<ServiceId, Box<ServiceEntry>>,
     pub(crate) volumes: Volumes,
+    paths: Vec<Arc<HostPath>>,
     failures: BTreeMap<(ServiceId, NodeId), Vec<Timestamp>>,
     eligibility: EligibilityCache,
 }
@@ -178,6 +181,17 @@ impl Cluster {
     /// Records that a volume was removed.
     pub fn remove_volume(&mut self, volume: &Volume) {
         self.volumes.remove(&volume.name, volume.node_id);
+    }
+
+    /// Replaces all that is known of the paths that tasks bind.
+    pub fn set_paths(&mut self, paths: Vec<Arc<HostPath>>) {
+        self.paths = paths;
+    }
+
+    /// What the binds of the request demand of its node.
+    pub(crate) fn path_limits<'a>(&self, request: &'a TaskRequest) -> Vec<PathLimit<'a>> {
+        let slot = (request.service_name.as_str(), request.slot);
+        PathLimit::all(&self.paths, &request.spec, slot, &|id| self.node_by_id(id)?.1.node())
     }
 
     /// Forgets the failures of a service that is gone.
@@ -320,6 +334,14 @@ impl Cluster {
         let node_id = self.node(node).id;
         let plugins = self.node(node).plugins().to_vec();
         self.volumes.bind(request, node_id, &plugins);
+        for bind in request.spec.host_binds() {
+            let slot = (request.service_name.as_str(), request.slot);
+            if let Some(record) = self.paths.iter_mut().find(|record| record.is_at(bind.source))
+                && let Some(holder) = record.new_holder(bind, slot, node_id)
+            {
+                Arc::make_mut(record).holders.insert(holder);
+            }
+        }
         let entry = TaskEntry {
             node,
             reserved: request.spec.resources.reservations,

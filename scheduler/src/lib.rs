@@ -12,6 +12,7 @@
 //! * `filter` decides whether a node can take a task, and `spread` ranks the nodes that can.
 //! * `constraint`, `relation` and `volumes` have the rules for constraints, for affinities and for
 //!   volumes.
+//! * `paths` has the rule for the paths of nodes that tasks bind.
 //! * `level` looks for moves.
 //!
 //! # What it never does
@@ -34,6 +35,7 @@ mod eligibility;
 mod filter;
 mod level;
 mod node;
+mod paths;
 mod platform;
 mod relation;
 mod request;
@@ -45,6 +47,7 @@ mod volumes;
 pub use cluster::{Cluster, FAILURE_WINDOW, FAILURES_MAX};
 pub use filter::way_out;
 pub use level::{Gain, Levelling, Relief, best_move, unmet};
+pub use paths::{PathLimit, PathObstacle};
 pub use platform::platform_matches;
 pub use relation::{AffinityDomain, Relation};
 pub use request::{Plan, TaskRequest, Tie};

@@ -123,6 +123,11 @@ fn place_group(
     for request in own.into_iter().chain(others) {
         match pinned_to(cluster, request) {
             Some(nodes) => place_pinned(cluster, request, &nodes, placements),
+            // The first replica chooses the node of the path, and so pins the others.
+            None if request.spec.linking_paths().next().is_some() => {
+                let nodes: Vec<_> = cluster.known_nodes().map(|(_, node)| node.id).collect();
+                place_pinned(cluster, request, &nodes, placements);
+            }
             None => free.push(request),
         }
     }
@@ -180,7 +185,12 @@ fn pinned_to(cluster: &Cluster, request: &TaskRequest) -> Option<Vec<NodeId>> {
         return Some(tie.nodes.clone());
     }
     let homes = || cluster.volumes.homes(request).into_iter().map(|home| home.nodes);
-    request.node_id.map(|node_id| vec![node_id]).or_else(|| homes().min_by_key(Vec::len))
+    let paths = cluster.path_limits(request).into_iter().map(|limit| Vec::from_iter(limit.homes));
+    let paths = paths.filter(|nodes| !nodes.is_empty());
+    request
+        .node_id
+        .map(|node_id| vec![node_id])
+        .or_else(|| homes().chain(paths).min_by_key(Vec::len))
 }
 
 /// Places the request on the least loaded of `nodes` that can take it.
@@ -234,11 +244,13 @@ fn refuse_group(cluster: &Cluster, group: &[&TaskRequest]) -> Vec<(TaskId, Vec<R
 fn refuse_pinned(cluster: &Cluster, request: &TaskRequest, node_id: NodeId) -> Vec<Refusal> {
     let filters = Filters::new(cluster, request);
     let unknown = NodeEntry::new(node_id);
-    let mut refusals = filters.refusals_of(candidate_of(cluster, node_id, request, &unknown));
+    let pinned = candidate_of(cluster, node_id, request, &unknown);
+    let mut refusals = filters.refusals_of(pinned);
     if request.node_id.is_none() {
         // The user must look at the node that has the data, so its refusals come first.
         refusals.retain(|refusal| refusal.filter != RefusalKind::Volume);
         refusals.extend(filters.volume_refusal(cluster.candidates(request.service_id)));
+        refusals.extend(filters.path_refusal(pinned, cluster.candidates(request.service_id)));
     }
     refusals
 }

@@ -13,7 +13,8 @@ use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
 use crate::{
-    build, container, deploy, extensions, lifecycle, networks, placement, read, routes, together,
+    build, container, deploy, extensions, host_paths, lifecycle, networks, placement, read, routes,
+    together,
 };
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
@@ -133,7 +134,7 @@ fn stack(
         }
         Dialect::Swarm => {}
     }
-    let services = in_order(services);
+    let services = in_order(host_paths::with_rules(services, dialect));
     context.warn_of_unused_policies(&services);
     let attached = services.iter().flat_map(|service| &service.spec.task_template.networks);
     let mut targets: BTreeSet<_> = attached.map(|network| network.target.as_str()).collect();

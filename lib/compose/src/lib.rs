@@ -21,6 +21,7 @@ mod deploy;
 mod error;
 mod extensions;
 mod fields;
+mod host_paths;
 mod indent;
 mod layout;
 mod lifecycle;

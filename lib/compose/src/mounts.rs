@@ -2,6 +2,7 @@
 
 use crate::error::Result;
 use crate::fields::{Fields, Section, each, word};
+use crate::host_paths;
 use crate::networks::identity;
 use crate::node::{Files, Node, unreadable};
 use crate::read;
@@ -106,6 +107,9 @@ fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount>
         Bind => {
             mount.source = read::text(fields.required("source", node)?)?;
             mount.bind_options = fields.inner("bind", bind_options);
+            // These are only checked here, because their effect depends on the other services.
+            fields.read(host_paths::SHARED, read::flag);
+            fields.read(host_paths::CREATE, read::flag);
         }
         Image => {
             mount.source = read::text(fields.required("source", node)?)?;
@@ -132,7 +136,10 @@ fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount>
     }
     for other in ["source", "bind", "volume", "tmpfs", "image"] {
         let why = format!("a mount of type `{kind}` ignores `{other}` and its options");
-        fields.take(other).inspect(|node| node.warn(why));
+        // The short syntax puts `:z` under `bind`, also for a volume.
+        let is_only_label =
+            |node: &Node| node.get("selinux").is_some() && node.children().len() == 1;
+        fields.take(other).filter(|node| !is_only_label(node)).inspect(|node| node.warn(why));
     }
     fields.done();
     Ok(mount)

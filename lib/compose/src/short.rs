@@ -4,8 +4,10 @@
 
 use crate::error::Result;
 use crate::fields::each;
+use crate::host_paths;
 use crate::node::{Body, Entries, Node};
 use crate::report::suggestion;
+use shoal_model::host_path::is_of_system;
 
 type Rewrite = fn(&mut Node) -> Result<()>;
 
@@ -159,6 +161,10 @@ fn volume(node: &mut Node) -> Result<()> {
         long.entries_mut()?
             .extend(source.map(|source| ("source".to_owned(), node.with_text(source))));
         let yes = || node.with(Body::Plain("true".to_owned()));
+        let may_be_data = source.is_some_and(|it| it.starts_with('/') && !is_of_system(it));
+        if may_be_data && !options.split(',').any(|option| option == "ro") {
+            long.entries_mut()?.insert(host_paths::CREATE.to_owned(), yes());
+        }
         for option in options.split_terminator(',') {
             let (entries, key, value) = match option {
                 "rw" => continue,

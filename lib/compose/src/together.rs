@@ -123,7 +123,7 @@ fn names_placement(service: &Node, spec: &ServiceSpec) -> bool {
 }
 
 /// Whether the file asks for the service's tasks to be on several nodes.
-fn spreads_itself(spec: &ServiceSpec) -> bool {
+pub fn spreads_itself(spec: &ServiceSpec) -> bool {
     let placement = spec.task_template.placement.as_ref();
     spec.mode.global.is_some()
         || spec.mode.global_job.is_some()

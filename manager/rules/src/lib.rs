@@ -24,6 +24,7 @@
 //! * [`allocator`] chooses subnets, addresses and published ports.
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
 //! * [`together`] says which services share a node, and which node that is.
+//! * [`host_paths`] says whether a stack can have the paths that it binds, and where their data is.
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
 //! * `platforms` plans builds in a cluster of several architectures, and says where an image can't
 //!   run.
@@ -73,6 +74,7 @@ pub mod entrance;
 pub mod expansion;
 mod failure;
 pub mod guards;
+pub mod host_paths;
 pub mod identities;
 mod ids;
 pub mod images;

@@ -183,12 +183,11 @@ fn slot(state: &State, service: &Service, request: &CreateOneOff) -> Result<u64,
 }
 
 /// The node that has the slot's files, where the scheduler would not know it. It knows only the
-/// volumes of numbered slots.
+/// volumes of numbered slots, and their binds that have a rule.
 fn node_of_data(state: &State, service: &Service, slot: u64) -> Option<NodeId> {
     let spec = &service.spec.task;
     let has_volumes = spec.named_volumes().next().is_some();
-    let is_bind = |mount: &Mount| matches!(mount.kind, MountKind::Bind { .. });
-    let has_binds = spec.container.mounts.iter().any(is_bind);
+    let has_binds = spec.host_binds().any(|bind| bind.rule.is_none());
     if slot != 0 && (has_volumes || !has_binds) {
         return None;
     }

@@ -57,7 +57,7 @@ pub fn placement_admits(node: &Node, placement: &Placement) -> bool {
 pub(crate) fn is_released(node: &Node, task: &Task) -> bool {
     let has_data = |mount: &Mount| match &mount.kind {
         MountKind::Volume { name, options, .. } => !name.is_empty() || !options.is_empty(),
-        MountKind::Bind { .. } => !mount.read_only,
+        MountKind::Bind { .. } => !mount.read_only && !task.spec.binds_no_data(mount),
         MountKind::Tmpfs { .. } => false,
     };
     node.is_shutting_down()

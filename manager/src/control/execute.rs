@@ -72,6 +72,7 @@ impl Context {
             ControlRequest::OpenAccessPort(it) => it.handle(call).await?.into_frames(),
             ControlRequest::CloseAccessPort(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetDnsRecords(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::AssignPath(it) => it.handle(call).await?.into_frames(),
             ControlRequest::AdoptDnsName(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListRoutes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetCluster(it) => it.handle(call).await?.into_frames(),

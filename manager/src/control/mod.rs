@@ -24,6 +24,7 @@ mod find;
 pub mod forward;
 mod guards;
 mod handler;
+mod host_path;
 mod identity;
 mod images;
 mod labels;

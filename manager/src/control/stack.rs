@@ -3,6 +3,7 @@
 use super::handler::{Call, Handler};
 use super::plan;
 use crate::context::Context;
+use crate::host_paths;
 use crate::loops::forecast::Forecast;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
@@ -15,11 +16,13 @@ use shoal_model::control::{
 };
 use shoal_model::object::StoreObject as _;
 use shoal_model::release::Release;
-use shoal_model::stack::{self, Item, Stack, StackBasis};
+use shoal_model::stack::{self, Dialect, Item, Stack, StackBasis};
 use shoal_model::{DeploymentId, Service};
 use shoal_rules::deployment::order::Order;
 use shoal_rules::deployment::steps::Steps;
-use shoal_rules::deployment::{canary, dialect, restoration};
+use shoal_rules::deployment::{binds, canary, dialect, feasibility, restoration};
+use shoal_rules::host_paths::admission::{self, PathPlan};
+use shoal_rules::host_paths::records::PathAnswers;
 use shoal_rules::judge::canary_health;
 use shoal_rules::requests::stack::{
     abort, all_items, check_name, committed, creations, earlier, find, last_good, numbered,
@@ -29,6 +32,12 @@ use shoal_rules::requests::stack_commit::{build_log, next_stack, trial};
 use shoal_rules::{Effect, Failure, access, preview, progress, service};
 use shoal_store::State;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a deployment looks ahead for tasks that no node can run. A stack that needs longer is
+/// deployed without that check.
+const LOOK_AHEAD_MAX: Duration = Duration::from_secs(2);
 
 impl Handler for GetProgress {
     async fn handle(self, call: Call<'_>) -> Result<ServiceProgress, Failure> {
@@ -228,19 +237,20 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     let tried = Arc::clone(&request);
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
+    let questions = admission::questions(call.state, &all_items(call.state, &request)?)?;
+    let answers = host_paths::inspect(call.context, questions).await;
     let outcome = plan::compute_aside(move || {
-        let steps = steps(&context, &state, &tried)?;
-        let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
-        let mut deployed = trial(&mut copy, &steps, next_stack(&state, &steps, &tried, None)?)?;
-        if tried.plan {
-            deployed.plans = plan::outcome(&state, copy, &plan::time_limit(&cancel))?;
-        }
-        Ok::<_, Failure>(deployed)
+        try_version(&context, &state, &tried, answers, &plan::time_limit(&cancel))
     });
-    let deployed = outcome.await?;
+    let (mut deployed, mut paths) = outcome.await?;
+    let folders = paths.to_make(call.state, &deployed.plans);
+    deployed.warnings.extend(admission::notes(call.state, &folders));
     if request.plan {
         return Ok(deployed);
     }
+    feasibility::check(call.state, &std::mem::take(&mut deployed.plans))?;
+    let made = host_paths::make(call.context, folders.clone()).await;
+    paths.note_made(call.state, &folders, &made)?;
     let decide = |state: &State| {
         let stack = next_stack(
             state,
@@ -253,10 +263,41 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
             if request.follows.is_some() { StoreAction::Update } else { StoreAction::Create };
         let mut actions = creations(&request.name, request.id, request.staged, &request.items);
         actions.extend(seal(call.context.gate.is_some(), state, request.id, request.staged)?);
+        actions.extend(paths.writes(state, &*call.context.ids));
         actions.push(write(Object::Stack(Box::new(stack))));
         Ok((actions, number))
     };
     Ok(Deployed { number: call.context.propose_decided(call.state, decide).await?, ..deployed })
+}
+
+/// Deploys the version on a copy of the store. `answers` say which paths the nodes have. In Swarm's
+/// dialect only a plan has a forecast, because there a service may wait for a node that is to come.
+fn try_version(
+    context: &Context,
+    state: &State,
+    request: &DeployStack,
+    answers: PathAnswers,
+    goes_on: &dyn Fn() -> bool,
+) -> Result<(Deployed, PathPlan), Failure> {
+    let steps = steps(context, state, request)?;
+    let stack = next_stack(state, &steps, request, None)?;
+    let is_compose = stack.dialect == Dialect::Compose;
+    let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
+    let mut deployed = trial(&mut copy, &steps, stack)?;
+    if !is_compose {
+        deployed.warnings.extend(binds::warnings(state, &steps.items));
+    }
+    let paths = PathPlan::new(state, &steps.items, &deployed.unchanged, answers)?;
+    copy.apply(paths.assumptions(state, steps.ids)).map_err(plan::refusal)?;
+    if request.plan {
+        deployed.plans = plan::outcome(state, copy, goes_on)?;
+    } else if is_compose {
+        let end = Instant::now() + LOOK_AHEAD_MAX;
+        // The loops plan again after a rejection, so a forecast that ends with one proves nothing.
+        deployed.plans =
+            plan::outcome(state, copy, &|| goes_on() && Instant::now() < end).unwrap_or_default();
+    }
+    Ok((deployed, paths))
 }
 
 /// As [`steps`], if the user may deploy all that the version has in this state.

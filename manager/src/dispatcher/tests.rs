@@ -162,6 +162,7 @@ impl Fixture {
             author: None,
             gate: None,
             registries: None,
+            nodes: None,
             identity: shoal_transport::IdentityHandle::new(None),
             store: store.clone(),
             consensus: Arc::clone(&consensus) as Arc<dyn Consensus>,

@@ -12,13 +12,15 @@ use shoal_model::stack::Dialect;
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::{NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
 use shoal_rules::allocator::{Addresses, AllocationError};
+use shoal_rules::host_paths::survey;
 use shoal_rules::task::is_on_down_node;
 use shoal_rules::together::Groups;
 use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
 use shoal_store::{
-    Change, Entity, State, check_affinities, holds_node, is_followed, last_node, predecessor,
+    Change, Entity, State, check_affinities, check_paths, holds_node, is_followed, last_node,
+    predecessor,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,6 +55,7 @@ pub fn cluster_of(state: &State) -> Cluster {
     let mut cluster = Cluster::new();
     state.nodes().for_each(|node| cluster.upsert_node(node));
     state.volumes().for_each(|volume| cluster.upsert_volume(volume));
+    cluster.set_paths(state.host_paths().cloned().collect());
     state.tasks().for_each(|task| cluster.upsert_task(task));
     cluster
 }
@@ -98,7 +101,7 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
     }
     let removed = RemovedWriters::of(state, &down_for, moment);
     own.recheck_at = removed.fence_left.map(|left| moment.elapsed + left);
-    let (waiting, held_back) = due_tasks(state, &removed, moment, pass);
+    let (waiting, held_back) = due_tasks(state, &removed, own.is_forecast, moment, pass);
     let cluster = &mut own.cluster;
     let mut decided = decide(state, cluster, waiting, now);
     decided.unplaced.extend(held_back);
@@ -122,10 +125,7 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
             unplaced.push((task_id, vec![refusal]));
             continue;
         }
-        if state
-            .node(node_id)
-            .is_some_and(|node| check_affinities(state, task, node, None).is_err())
-        {
+        if relies_on_this_pass(state, task, node_id) {
             // The task must be near one that this same pass places, and that placement may still be
             // taken back. So it waits for the next pass, which the other task's assignment causes.
             cluster.upsert_task(task);
@@ -159,6 +159,14 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
     placed
 }
 
+/// Whether the task fits the node only because of placements that the store does not have yet.
+fn relies_on_this_pass(state: &State, task: &Task, node_id: NodeId) -> bool {
+    state.node(node_id).is_some_and(|node| {
+        check_affinities(state, task, node, None).is_err()
+            || check_paths(state, &task.service_name, &task.spec, task.slot, node).is_err()
+    })
+}
+
 /// The refusals of tasks that no node can get now.
 type HeldBack = Vec<(TaskId, Vec<Refusal>)>;
 
@@ -166,6 +174,7 @@ type HeldBack = Vec<(TaskId, Vec<Refusal>)>;
 fn due_tasks<'a>(
     state: &'a State,
     removed: &RemovedWriters<'_>,
+    is_forecast: bool,
     now: Moment,
     pass: &mut Pass,
 ) -> (Vec<&'a Task>, HeldBack) {
@@ -175,7 +184,9 @@ fn due_tasks<'a>(
         match delay_left(task, now).filter(|left| !left.is_zero()) {
             Some(left) => pass.wake_after(left),
             None if is_needless_standby(state, task) || awaits_last_writer(state, task) => {}
-            None => match volume_waits::before_placement(state, removed, task) {
+            None => match volume_waits::before_placement(state, removed, task)
+                .or_else(|| survey::unrecorded(state, task).filter(|_| !is_forecast))
+            {
                 Some(refusal) => held_back.push((task.id, vec![refusal])),
                 None => waiting.push(&**task),
             },
@@ -453,6 +464,7 @@ impl Reconciler for SchedulerLoop {
                 // need them.
                 self.relevant |= !service.vips.is_empty();
             }
+            (_, Some(Entity::HostPath(_))) => self.relevant = true,
             // Addresses that a task waits for may be there now.
             (_, Some(Entity::Network(_)))
             | (Some(Entity::Network(_) | Entity::Lease(_) | Entity::Attachment(_)), None) => {
@@ -463,6 +475,8 @@ impl Reconciler for SchedulerLoop {
     }
 
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
+        // This also forgets the holders of placements that the last pass has taken back.
+        self.cluster.set_paths(state.host_paths().cloned().collect());
         // A wake-up without a change comes from the timer of a task whose delay has passed.
         let is_fence_over = self.recheck_at.take_if(|at| *at <= now.elapsed).is_some();
         let relevant = std::mem::take(&mut self.relevant) || is_fence_over;

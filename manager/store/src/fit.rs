@@ -9,8 +9,8 @@ use shoal_model::placement::AffinityKind;
 use shoal_model::resources::{GenericResource, generic_need};
 use shoal_model::spec::PublishMode;
 use shoal_model::volume::claimed;
-use shoal_model::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
-use shoal_scheduler::{AffinityDomain, Relation, constraint, platform_matches};
+use shoal_model::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
+use shoal_scheduler::{AffinityDomain, PathObstacle, Relation, constraint, platform_matches};
 use std::collections::BTreeSet;
 
 /// Why a node can't take a task.
@@ -38,6 +38,10 @@ pub enum Misfit {
     Port { port: u16, protocol: &'static str, holder: TaskId },
     #[error("its volume `{name}` is on node `{home}`")]
     Volume { name: String, home: NodeId },
+    #[error("it binds `{path}`, which the node is not known to have")]
+    MissingPath { path: String },
+    #[error("its data in `{path}` is on another node: see `shoal node assign-path --help`")]
+    PathElsewhere { path: String },
     #[error("its image is for another platform")]
     Platform,
     #[error(transparent)]
@@ -170,7 +174,7 @@ pub fn check_relation(
     }
 }
 
-/// The part of [`check_fit`] that does not depend on where the task and its data are now.
+/// The part of [`check_fit`] that does not depend on where the task and its volumes are now.
 pub fn check_room(
     state: &State,
     task: &Task,
@@ -181,7 +185,27 @@ pub fn check_room(
     check_generic_resources(state, task, node, without)?;
     check_ports(state, task, node.id, without)?;
     check_replicas(state, task, node.id, without)?;
-    check_properties(task, node)
+    check_properties(task, node)?;
+    check_paths(state, &task.service_name, &task.spec, task.slot, node)
+}
+
+/// Checks that the node has the sources of the binds of this slot, and their data.
+pub fn check_paths(
+    state: &State,
+    service: &str,
+    spec: &TaskSpec,
+    slot: u64,
+    node: &Node,
+) -> Result<(), Misfit> {
+    for limit in state.path_limits(spec, (service, slot)) {
+        let Some(obstacle) = limit.obstacle(node.id) else { continue };
+        let path = limit.bind.source.to_owned();
+        return Err(match obstacle {
+            PathObstacle::Missing | PathObstacle::Unanswered => Misfit::MissingPath { path },
+            PathObstacle::DataElsewhere => Misfit::PathElsewhere { path },
+        });
+    }
+    Ok(())
 }
 
 /// A node that is short of disk takes only the tasks whose data it has, or whose predecessor it

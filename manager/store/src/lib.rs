@@ -58,8 +58,8 @@ mod writers;
 
 pub use change::{Change, ChangeKind, Entity};
 pub use fit::{
-    Misfit, check_affinities, check_fit, check_properties, check_relation, check_room, is_followed,
-    last_node, predecessor,
+    Misfit, check_affinities, check_fit, check_paths, check_properties, check_relation, check_room,
+    is_followed, last_node, predecessor,
 };
 pub use handle::{Batch, ChangeBatch, Store, WatchItem, Watcher};
 pub use indexes::NodeUsage;

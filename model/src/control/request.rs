@@ -669,6 +669,13 @@ requests! {
     ListStacks -> Vec<StackSummary>;
     /// What the next version of the stack with this name builds on.
     GetStackBasis(String) -> crate::stack::StackBasis;
+    /// Records that the data of a path, which tasks bind, is on this node. Nothing is copied.
+    AssignPath {
+        path: String,
+        node_id: NodeId,
+        /// The node that had this data, if several have their own.
+        from: Option<NodeId>,
+    } -> ();
 }
 
 impl ControlRequest {

@@ -36,7 +36,11 @@ impl TaskSpec {
     /// The paths of the host that it mounts for writing. Sockets are left out, because they hold no
     /// data.
     pub fn written_paths(&self) -> impl Iterator<Item = &str> {
-        let writable = self.container.mounts.iter().filter(|mount| !mount.read_only);
+        let writable = self
+            .container
+            .mounts
+            .iter()
+            .filter(|mount| !mount.read_only && !self.binds_no_data(mount));
         writable.filter_map(|mount| match &mount.kind {
             MountKind::Bind { source, .. } if !source.ends_with(".sock") => Some(source.as_str()),
             MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Tmpfs { .. } => None,

@@ -1,6 +1,7 @@
 //! Volumes whose data every node can reach (docs/reference/shared-storage.md).
 
 use crate::Labels;
+use crate::host_path::BindData;
 use crate::spec::{Mount, MountKind, OnPartition, ServiceMode, ServiceSpec};
 use crate::storage::support::VolumePlugin;
 
@@ -62,8 +63,15 @@ impl ServiceSpec {
     /// [`Self::effective_on_partition`] on a node with these plugins, whose scope may make a volume
     /// shared.
     pub fn on_partition_with(&self, plugins: &[VolumePlugin]) -> OnPartition {
-        let is_fenced = self.one_writer_mounts().any(|mount| mount.is_shared(plugins));
+        let is_fenced = self.one_writer_mounts().any(|mount| mount.is_shared(plugins))
+            || self.writes_shared_path_alone();
         self.on_partition.unwrap_or(if is_fenced { OnPartition::Stop } else { OnPartition::Keep })
+    }
+
+    fn writes_shared_path_alone(&self) -> bool {
+        let mut written = self.task.host_binds().filter(|bind| bind.is_writable);
+        matches!(self.mode, ServiceMode::Replicated { replicas: 0 | 1 })
+            && written.any(|bind| bind.data() == Some(BindData::Shared))
     }
 
     /// The mounts whose volume, if it is shared, only one task may write. A global service's tasks

@@ -23,7 +23,7 @@ pub struct Policy {
     defaults: ContainerDefaults,
     /// The value of the security option; empty for the built-in profile.
     seccomp: String,
-    id_map: Option<IdMap>,
+    pub(crate) id_map: Option<IdMap>,
     layer_size: Option<String>,
 }
 

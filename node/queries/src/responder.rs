@@ -7,7 +7,7 @@ use crate::questions::{
     ReadUsage, TEXT_LENGTH_MAX,
 };
 use crate::storage::Storage;
-use crate::{access_port, disk, docker, events, log_stream, prune, usage};
+use crate::{access_port, disk, docker, events, log_stream, paths, prune, usage};
 use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
 use shoal_history::audit::AuditLog;
@@ -18,6 +18,7 @@ use shoal_model::access::port::{CheckAccessPort, PortCheck};
 use shoal_model::automation::ReadTaskLoads;
 use shoal_model::error::{chain, printable};
 use shoal_model::floating::HoldAddresses;
+use shoal_model::host_path::InspectPaths;
 use shoal_model::ingress_check::{CheckIngress, CheckProxy, ConnectToIngress};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_overlay_net::{FloatingHandle, NodeNetCheck};
@@ -74,6 +75,9 @@ impl OwnNode for Responder {
                 Ok(usage::task_loads(&self.usage, &tasks))
             })),
             Method::MissingPaths => Box::pin(answer::<FindMissingPaths>(stream, missing_paths)),
+            Method::InspectPaths => Box::pin(answer::<InspectPaths>(stream, async move |asked| {
+                Ok(paths::inspect(engine, asked).await)
+            })),
             Method::RequestHistory => {
                 Box::pin(answer::<ReadRequestHistory>(stream, async move |query| {
                     self.requests.query(query).await.ok_or_else(stopping)

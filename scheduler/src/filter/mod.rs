@@ -5,6 +5,7 @@ mod affinity;
 mod constraints;
 mod disk;
 mod network;
+mod path;
 mod platform;
 mod plugin;
 mod ports;
@@ -24,6 +25,7 @@ use crate::request::TaskRequest;
 use constraints::ConstraintFilter;
 use disk::DiskFilter;
 use network::NetworkFilter;
+use path::PathFilter;
 use platform::PlatformFilter;
 use plugin::PluginFilter;
 use ports::PortFilter;
@@ -44,6 +46,7 @@ pub(crate) struct Filters<'a> {
     constraints: ConstraintFilter<'a>,
     volume: VolumeFilter<'a>,
     plugin: PluginFilter<'a>,
+    path: PathFilter<'a>,
     disk: DiskFilter,
     resources: ResourceFilter,
     ports: PortFilter<'a>,
@@ -62,6 +65,7 @@ impl<'a> Filters<'a> {
             constraints: ConstraintFilter::new(&placement.constraints),
             volume: VolumeFilter::new(cluster, request),
             plugin: PluginFilter::new(&request.spec),
+            path: PathFilter::new(cluster, request),
             disk: DiskFilter::new(cluster, request),
             resources: ResourceFilter::new(&request.spec),
             ports: PortFilter::new(&request.host_ports),
@@ -77,13 +81,14 @@ impl<'a> Filters<'a> {
         candidate.node.disk_shortage().is_none()
             && self.network.admits(candidate)
             && self.plugin.admits(candidate)
+            && self.path.admits(candidate)
             && self.resources.admits(candidate)
             && self.ports.admits(candidate)
             && self.replicas.admits(candidate)
             && self.affinity.admits(candidate)
     }
 
-    fn all(&self) -> [&dyn Filter; 12] {
+    fn all(&self) -> [&dyn Filter; 13] {
         [
             &self.tie,
             &self.ready,
@@ -91,6 +96,7 @@ impl<'a> Filters<'a> {
             &self.constraints,
             &self.volume,
             &self.plugin,
+            &self.path,
             &self.network,
             &self.affinity,
             &self.disk,
@@ -126,6 +132,20 @@ impl<'a> Filters<'a> {
         let refused = candidates.filter(|candidate| !self.volume.admits(*candidate));
         let nodes: Vec<_> = refused.map(|candidate| candidate.node).collect();
         (!nodes.is_empty()).then(|| refusal(&self.volume, &nodes))
+    }
+
+    /// What the binds have against the node that the task is pinned to, or else against the others.
+    pub(crate) fn path_refusal<'n>(
+        &self,
+        pinned: Candidate<'_>,
+        candidates: impl Iterator<Item = Candidate<'n>>,
+    ) -> Option<Refusal> {
+        if !self.path.admits(pinned) {
+            return Some(refusal(&self.path, &[pinned.node]));
+        }
+        let refused = candidates.filter(|it| self.path.has_data_elsewhere(it.node));
+        let nodes: Vec<_> = refused.map(|candidate| candidate.node).collect();
+        (!nodes.is_empty()).then(|| refusal(&self.path, &nodes))
     }
 
     /// One refusal per filter over all nodes; a node counts for the first filter that refuses it.

@@ -73,6 +73,16 @@ pub(crate) enum NodeCommand {
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
+    /// Say which node has the data of a path that services bind; nothing is copied
+    AssignPath {
+        /// The node that had this data, if several have their own
+        #[arg(long, value_name = "NODE")]
+        from: Option<String>,
+        /// Name or ID (`self` for the current node)
+        node: String,
+        /// Absolute path on that node; the paths below it go with it
+        path: String,
+    },
     /// Promote workers to managers
     Promote {
         /// Names or IDs

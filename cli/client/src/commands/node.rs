@@ -16,6 +16,7 @@ use crate::spec::parse;
 use serde_json::{Value, json};
 use shoal_wire::docker::node::{Node, NodeRole, NodeSpec, NodeState};
 use shoal_wire::docker::system::SwarmInfo;
+use shoal_wire::v1::placement::{ASSIGN_PATH, PathAssignment};
 use shoal_wire::v1::review::{DRAIN, NodeDrain};
 use shoal_wire::v1::volume::DECLARE_OFF;
 
@@ -86,6 +87,7 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             })
             .await
         }
+        NodeCommand::AssignPath { from, node, path } => assign(client, &node, path, from).await,
         NodeCommand::Promote { nodes } => {
             set_role(client, &nodes, NodeRole::Manager, "promoted to a manager").await
         }
@@ -97,6 +99,12 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         }
         NodeCommand::Update(args) => update(client, args).await,
     }
+}
+
+async fn assign(client: &Client, node: &str, path: String, from: Option<String>) -> Result<()> {
+    let request = PathAssignment { path, from };
+    client.v1(&ASSIGN_PATH, &[&resolved(client, node).await?]).body(&request).send().await?;
+    print(&format!("{}\n", request.path))
 }
 
 async fn drain_one(client: &Client, id: &str, force: bool) -> Result<()> {

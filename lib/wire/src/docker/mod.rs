@@ -2,6 +2,7 @@
 
 pub mod affinity;
 pub mod autoscale;
+pub mod bind_rule;
 pub mod container;
 pub mod exec;
 pub mod health;

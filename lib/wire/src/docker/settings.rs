@@ -5,6 +5,7 @@
 
 use super::affinity::{AFFINITIES, Affinity};
 use super::autoscale::Autoscale;
+use super::bind_rule::{self, BindRule};
 use super::labels::{
     BLOCKS, BLOCKS_OR_NONE, BYTES, COUNT, Direction, Form, LIST, LabelError, MILLISECONDS,
     MILLISECONDS_OR_ZERO, SECONDS, SECRET_VARIABLES, TEXT, Transfer,
@@ -86,6 +87,8 @@ objects! {
         secret_env: BTreeMap<String, String>,
         /// Each is `/HOST[:/CONTAINER][:rwm]` or `VENDOR/CLASS=NAME`.
         devices: Vec<String>,
+        /// The rules of binds, by the target of the mount.
+        binds: BTreeMap<String, BindRule>,
         /// The size of /dev/shm; zero: the node's default.
         shm_size_bytes: i64,
         /// A task's weight when containers compete for a node's CPUs; zero: 1024.
@@ -203,6 +206,7 @@ impl ServiceSettings {
         self.autoscale.transfer(to)?;
         self.readiness.transfer("shoal.readiness", to)?;
         self.liveness.transfer("shoal.liveness", to)?;
+        bind_rule::transfer(&mut self.binds, to)?;
         volume_policy::transfer(&mut self.volumes, to)?;
         self.transfer_routes(to)
     }

@@ -24,8 +24,21 @@ pub const WHAT_IF: Endpoint<NodeLoss> = Endpoint::new(
     "/nodes/{name}/what-if",
     "Predicts what the death of a node would cost.",
 );
+pub const ASSIGN_PATH: Endpoint<(), (), PathAssignment> = Endpoint::new(
+    Method::Post,
+    "/nodes/{name}/assign-path",
+    "Records that the data of a path, which services bind, is on this node. Nothing is copied.",
+);
 
 objects! {
+    /// The path whose data a node has.
+    pub struct PathAssignment {
+        /// An absolute path. The paths below it go with it.
+        path: String,
+        /// The name or id of the node that had this data, if several have their own.
+        from: Option<String>,
+    }
+
     /// The services to level.
     pub struct RebalanceRequest {
         /// Names or ids. Empty: all services whose tasks can be moved.

@@ -132,6 +132,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         | Is::LeaveForShutdown(_)
         | Is::GetDnsRecords(_)
         | Is::AdoptDnsName(_)
+        | Is::AssignPath(_)
         | Is::PlanLabelRoutes(_)
         | Is::SetAcmeSettings(_)
         | Is::RenewCertificate(_)

@@ -12,6 +12,10 @@ use shoal_store::Entity;
 /// Checks the actions of one entry against the state that they were computed from.
 pub(super) fn admit(sight: Sight<'_>, actions: &[StoreAction]) -> Result<(), Failure> {
     actions.iter().try_for_each(|action| match action {
+        // A path belongs to no stack. A deployment records only those that its specs may bind.
+        StoreAction::Create(Object::HostPath(_)) | StoreAction::Update(Object::HostPath(_)) => {
+            Ok(())
+        }
         StoreAction::Create(object) => creation(sight, object),
         StoreAction::Update(object) => {
             change(sight, object.key())?;

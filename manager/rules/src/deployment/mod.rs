@@ -12,6 +12,7 @@
 pub mod binds;
 pub mod canary;
 pub mod dialect;
+pub mod feasibility;
 pub mod order;
 pub mod passwords;
 pub mod restoration;

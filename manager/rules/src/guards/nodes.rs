@@ -1,6 +1,7 @@
 //! What the drain or the removal of a node means for the data on it, and for its visitors.
 
 use crate::entrance::sole_way_in;
+use crate::host_paths::holders;
 use shoal_model::control::Review;
 use shoal_model::{NodeId, NodeState, Volume};
 use shoal_store::State;
@@ -25,6 +26,16 @@ pub(super) fn drain(state: &State, id: NodeId) -> Review {
             "the {described} is on {node}: its tasks stop until the node is activated, or until \
              `shoal volume move {}` has moved it",
             volume.name
+        ));
+    }
+    for (path, service) in holders::held(state, id) {
+        lines += &format!(
+            "  path `{path}` of service `{service}`, which only you can move: see `shoal node \
+             assign-path --help`\n"
+        );
+        warnings.push(format!(
+            "service `{service}` has its data in `{path}` on {node}: its tasks stop until the node \
+             is activated"
         ));
     }
     // The drain of a node that is down stops nothing.
@@ -59,7 +70,13 @@ pub(super) fn removal_warnings(state: &State, id: NodeId) -> Vec<String> {
     });
     let visitors = sole_way_in(state, id)
         .map(|reason| format!("visitors do not reach the sites any more, because {reason}"));
-    tokens.chain(volumes).chain(visitors).collect()
+    let paths = holders::held(state, id).into_iter().map(|(path, service)| {
+        format!(
+            "service `{service}` had its data in `{path}` on that node: its tasks wait until you \
+             put the data on another node and run `shoal node assign-path NODE {path}`"
+        )
+    });
+    tokens.chain(volumes).chain(paths).chain(visitors).collect()
 }
 
 /// What would be lost with the node's machine. `purge`: its data is deleted too.
@@ -75,6 +92,12 @@ pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<
     if let Some(reason) = sole_way_in(state, id) {
         return Some(format!(
             "visitors would not reach the sites any more, because {reason}: mend that, or use --force"
+        ));
+    }
+    if let Some((path, service)) = holders::held(state, id).first() {
+        return Some(format!(
+            "service `{service}` keeps its data on it, in `{path}`: copy that to another node and \
+             run `shoal node assign-path NODE {path}`, or use --force"
         ));
     }
     // No slot is bound to the volume of a global or a removed service, but a purge deletes its data

@@ -2,13 +2,14 @@
 //! the user's word.
 
 use super::nodes::spare_data;
+use crate::host_paths::holders;
 use crate::volumes::changes::backup_as_of;
 use crate::volumes::failover::{self, Failover};
 use crate::volumes::placement::mates;
 use shoal_model::control::{HeldVolume, Pin, Replacement, Rescue};
 use shoal_model::spec::MountKind;
 use shoal_model::volume::place::RepositoryLocation;
-use shoal_model::{Node, NodeId, Timestamp, Volume};
+use shoal_model::{Node, NodeId, Service, ServiceMode, Timestamp, Volume};
 use shoal_scheduler::constraint::{self, Key, Operator};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -35,6 +36,12 @@ pub fn plan(state: &State, node: &Node) -> Replacement {
     obstacles.extend(folders.iter().map(|(service, path)| {
         format!(
             "service `{service}` would start without its files: copy `{path}` to the new machine"
+        )
+    }));
+    obstacles.extend(holders::held(state, node.id).into_iter().map(|(path, service)| {
+        format!(
+            "service `{service}` would wait for its files: copy `{path}` to the new machine, and \
+             run `shoal node assign-path NODE {path}`"
         )
     }));
     if !is_lost {
@@ -168,6 +175,7 @@ fn folders(state: &State, id: NodeId) -> BTreeSet<(String, String)> {
     for service in services.filter(|service| !service.pending_delete) {
         for mount in service.spec.task.container.mounts.iter().filter(|mount| !mount.read_only) {
             if let MountKind::Bind { source, .. } = &mount.kind
+                && !is_settled(service, &mount.target)
                 && !SYSTEM_PATHS.iter().any(|system| Path::new(source).starts_with(system))
             {
                 found.insert((service.spec.name.clone(), source.clone()));
@@ -175,6 +183,13 @@ fn folders(state: &State, id: NodeId) -> BTreeSet<(String, String)> {
         }
     }
     found
+}
+
+/// Whether the bind has a rule by which no task would start without its files.
+fn is_settled(service: &Service, target: &str) -> bool {
+    let mut binds = service.spec.task.host_binds().filter(|bind| bind.target == target);
+    let is_global = service.spec.mode == ServiceMode::Global;
+    binds.any(|bind| bind.rule.is_some() && !(is_global && bind.pins()))
 }
 
 /// The constraints that the node meets by something which is not handed on, as its role and its

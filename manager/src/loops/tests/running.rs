@@ -175,6 +175,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         author: None,
         gate: None,
         registries: None,
+        nodes: None,
         identity: shoal_transport::IdentityHandle::new(None),
         store: consensus.store.clone(),
         consensus: Arc::clone(consensus) as Arc<dyn Consensus>,

@@ -9,6 +9,7 @@ mod cluster;
 mod condition;
 mod dns_name;
 mod entrance;
+mod host_path;
 mod identity;
 mod lease;
 mod network;

@@ -6,6 +6,7 @@ use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::ServiceSpec;
 use shoal_model::automation::Autoscale;
+use shoal_model::host_path::BindRule;
 use shoal_model::placement::{Affinity, AffinityKind};
 use shoal_model::probe::{Probe, ProbeKind};
 use shoal_model::schedule::Schedule;
@@ -13,6 +14,7 @@ use shoal_model::secret::SecretRef;
 use shoal_model::zone::Zone;
 use shoal_wire::docker::affinity::Affinity as WireAffinity;
 use shoal_wire::docker::autoscale::{self, ReplicaRange};
+use shoal_wire::docker::bind_rule::BindRule as WireBindRule;
 use shoal_wire::docker::settings::{self as wire, Rebalance, ServiceSettings};
 use shoal_wire::go::is_default;
 
@@ -50,6 +52,7 @@ pub(super) fn read(
     spec.task.container.privileged = settings.privileged;
     spec.task.container.cloud_metadata = settings.cloud_metadata;
     spec.task.container.devices = settings.devices;
+    spec.task.binds = settings.binds.into_iter().map(read_bind_rule).collect();
     let variables = settings.secret_env.into_iter();
     let variables = variables.map(|(variable, secret)| SecretRef::variable(variable, secret));
     spec.task.container.secrets.extend(variables);
@@ -88,6 +91,7 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         privileged: container.privileged,
         cloud_metadata: container.cloud_metadata,
         devices: container.devices.clone(),
+        binds: spec.task.binds.iter().map(write_bind_rule).collect(),
         secret_env: container
             .secrets
             .iter()
@@ -122,6 +126,14 @@ pub(super) fn write_affinities(spec: &ServiceSpec, kind: AffinityKind) -> Vec<Wi
         prefer: affinity.is_preference,
     })
     .collect()
+}
+
+fn read_bind_rule((target, rule): (String, WireBindRule)) -> (String, BindRule) {
+    (target, BindRule { data: rule.data.mirror(), is_made_once: rule.create })
+}
+
+fn write_bind_rule((target, rule): (&String, &BindRule)) -> (String, WireBindRule) {
+    (target.clone(), WireBindRule { data: rule.data.mirror(), create: rule.is_made_once })
 }
 
 fn read_schedule(settings: &ServiceSettings, at: &BodyPath) -> ApiResult<Option<Schedule>> {

@@ -254,12 +254,7 @@ pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result
         return Ok(());
     }
     match (point.kind, point.create_source) {
-        (MountPointKind::Bind, true) => {
-            disk::create_dir_all(path, 0o755)?;
-            let Some(IdMap { users, groups }) = id_map else { return Ok(()) };
-            give_to(path, users.to_host(0), groups.to_host(0))
-                .map_err(EngineError::disk("change the owner of", path))
-        }
+        (MountPointKind::Bind, true) => make_source(path, id_map),
         (MountPointKind::Volume, _) => Err(EngineError::NoSuch {
             object: "volume",
             name: format!("{} (its directory `{}` is missing)", point.name, point.source),
@@ -269,6 +264,14 @@ pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result
             format!("bind source path does not exist: {}", point.source),
         )),
     }
+}
+
+/// Makes the folder of a bind for the container's root.
+pub(crate) fn make_source(path: &Path, id_map: Option<&IdMap>) -> Result<()> {
+    disk::create_dir_all(path, 0o755)?;
+    let Some(IdMap { users, groups }) = id_map else { return Ok(()) };
+    give_to(path, users.to_host(0), groups.to_host(0))
+        .map_err(EngineError::disk("change the owner of", path))
 }
 
 /// Another container may have put a link on the way to the new directory, or swapped it for one

@@ -1,6 +1,6 @@
 //! The rest of the engine's interface: images, volumes, events, facts.
 
-use crate::container::recover;
+use crate::container::{recover, start};
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::Event;
 use crate::event::bus;
@@ -45,6 +45,17 @@ fn is_home_made(images: &[Image], reference: &Reference) -> bool {
 }
 
 impl EngineHandle {
+    /// Makes a folder for containers to bind, unless the path exists. This blocks the thread.
+    ///
+    /// # Errors
+    /// The file system refuses.
+    pub fn make_bind_source(&self, path: &std::path::Path) -> Result<()> {
+        if path.exists() {
+            return Ok(());
+        }
+        start::make_source(path, self.engine.env.policy().id_map.as_ref())
+    }
+
     /// The options that it was started with.
     pub fn options(&self) -> &crate::options::EngineOptions {
         &self.engine.env.options

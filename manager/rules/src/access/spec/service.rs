@@ -89,6 +89,8 @@ impl<'a> Check<'a> {
             node_network: _,
             network_options: _,
             local_networks: _,
+            // A rule only chooses among the nodes, for a bind that needs its own allowance.
+            binds: _,
             // There are no quotas, and a deployer may use every node.
             resources:
                 ResourceRequirements {

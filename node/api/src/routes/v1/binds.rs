@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 const NAMES_MAX: usize = 4;
 
 const WAY_OUT: &str = "A bind is a path on the server, not on the machine that you deploy from, also if the file writes it \
-    as `./data`. Use a named volume for data, a config for a file, and COPY in the Dockerfile for code. Or create the path on \
-    those nodes, or keep the service off them with a constraint";
+    as `./data`. Use a named volume for data, a config for a file, and COPY in the Dockerfile for code. Or keep the service \
+    on the node that has the path, with a constraint or with `x-dialect: compose`";
 
 /// One warning for each bind whose source a node lacks. A node that does not answer gives none.
 pub(super) async fn warnings(api: &Api, binds: &[NeededBind]) -> Vec<String> {

@@ -10,7 +10,7 @@ use crate::state::Api;
 use crate::time::rfc3339;
 use shoal_model::ServiceId;
 use shoal_model::control::request::{
-    PlanDrain, PlanNodeLoss, PlanRebalance, PlanReplacement, RebalanceServices,
+    AssignPath, PlanDrain, PlanNodeLoss, PlanRebalance, PlanReplacement, RebalanceServices,
 };
 use shoal_model::control::{HeldVolume, LostVolume, Pin, Rescue, ServicePlan};
 use shoal_wire::v1::placement::{self as wire, DrainRequest, RebalanceRequest};
@@ -26,6 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::PLAN_REBALANCE, ReadSensitive.deployer(), plan_rebalance),
         v1(&wire::PLAN_DRAIN, ReadSensitive.admin(), plan_drain),
         v1(&wire::WHAT_IF, ReadSensitive.admin(), what_if),
+        v1(&wire::ASSIGN_PATH, Write.admin(), assign_path),
         v1(&replacement::REPLACEMENT, ReadSensitive.admin(), plan_replacement),
     ]
 }
@@ -51,6 +52,15 @@ async fn plan_drain(api: Api, call: V1<(), DrainRequest>) -> ApiResult<Plan> {
     }
     let plans = ask(&api, PlanDrain { nodes, move_volumes: call.body.move_volumes }).await?;
     Ok(Plan { services: write_plans(plans), warnings: Vec::new() })
+}
+
+async fn assign_path(api: Api, call: V1<(), wire::PathAssignment>) -> ApiResult<()> {
+    let node_id = cluster::node(&api, &call.name).await?.node.id;
+    let from = match &call.body.from {
+        Some(name) => Some(cluster::node(&api, name).await?.node.id),
+        None => None,
+    };
+    ask(&api, AssignPath { path: call.body.path, node_id, from }).await
 }
 
 async fn what_if(api: Api, call: V1) -> ApiResult<wire::NodeLoss> {

@@ -1,0 +1,131 @@
+//! Gives each bind of a server's path the rule that makes it behave as on one machine.
+
+use crate::node::Node;
+use crate::read;
+use crate::stack::Service;
+use crate::together::spreads_itself;
+use shoal_model::host_path::{is_of_system, overlap};
+use shoal_model::stack::Dialect;
+use shoal_wire::docker::bind_rule::{BindData, BindRule};
+use shoal_wire::docker::mount::{Mount, MountType};
+use shoal_wire::docker::service::ServiceSpec;
+use shoal_wire::docker::settings::Together;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// The key of a mount that says that its source is the same on all nodes.
+pub(crate) const SHARED: &str = "x-shared";
+
+/// The key of a mount that lets the first deployment make its source. The short syntax implies it.
+pub(crate) const CREATE: &str = "x-create";
+
+/// Adds the rules to the services, each of which comes with its place in the file. A rule that a
+/// label has set stays.
+pub(crate) fn with_rules(
+    mut services: Vec<(&Node, Service)>,
+    dialect: Dialect,
+) -> Vec<(&Node, Service)> {
+    let mut shared = BTreeSet::new();
+    let mut written = BTreeSet::new();
+    for (node, service) in &services {
+        for mount in binds(&service.spec) {
+            if says(node, mount, SHARED) {
+                shared.insert(mount.source.clone());
+            } else if !mount.read_only && !is_of_system(&mount.source) && !is_spread(&service.spec)
+            {
+                written.insert(mount.source.clone());
+            }
+        }
+    }
+    for (node, Service { spec, .. }) in &mut services {
+        let rule = |mount: &Mount| {
+            let source = &mount.source;
+            let data = if shared.iter().any(|above| Path::new(source).starts_with(above)) {
+                BindData::Shared
+            } else if dialect == Dialect::Swarm || is_for_one_task(source) {
+                return None;
+            } else if is_of_system(source) {
+                BindData::None
+            } else if is_spread(spec) || source.contains(".Task.Slot") {
+                BindData::Each
+            } else if written.iter().any(|other| overlap(source, other)) {
+                BindData::One
+            } else {
+                BindData::None
+            };
+            let is_own = matches!(data, BindData::One | BindData::Each) && !mount.read_only;
+            let create = is_own && says(node, mount, CREATE);
+            Some((mount.target.clone(), BindRule { data, create }))
+        };
+        let rules: Vec<_> = binds(spec).filter_map(rule).collect();
+        for (target, rule) in rules {
+            spec.shoal.binds.entry(target).or_insert(rule);
+        }
+    }
+    services
+}
+
+fn binds(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    let mounts = spec.task_template.container_spec.mounts.iter();
+    mounts.filter(|mount| mount.kind == Some(MountType::Bind))
+}
+
+/// Whether a placeholder gives the next task another path anyway, or names the node.
+fn is_for_one_task(source: &str) -> bool {
+    source.contains("{{")
+        && [".Task.ID", ".Task.Name", ".Node"].iter().any(|it| source.contains(it))
+}
+
+/// Whether the item of the service's `volumes` that became `mount` has this flag.
+fn says(service: &Node, mount: &Mount, key: &str) -> bool {
+    let items = service.get("volumes").map(Node::children).unwrap_or_default();
+    let item = items.into_iter().rfind(|it| it.text_at("target") == Some(mount.target.as_str()));
+    item.and_then(|item| read::flag(item.get(key)?).ok()).unwrap_or(false)
+}
+
+/// Whether the file itself puts the replicas on several nodes.
+fn is_spread(spec: &ServiceSpec) -> bool {
+    spec.shoal.together == Some(Together::Off) || spreads_itself(spec)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::standalone::standalone;
+
+    const FILE: &str = "
+services:
+  a:
+    image: x
+    volumes: [/srv/a:/1, /etc/localtime:/2, '/opt/b:/3:ro', /nfs/a:/4]
+  b:
+    image: x
+    volumes:
+      - /srv/a/public:/1:ro
+      - {type: bind, source: /srv/b, target: /2}
+      - {type: bind, source: /nfs, target: /3, x-shared: true}
+  c:
+    image: x
+    volumes: [/srv/c:/1]
+    deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}
+";
+
+    #[test]
+    fn binds_get_their_rules_and_keep_them_in_the_stored_file() {
+        let expected = "one+ none none shared one one shared each+";
+        let (first, stored) = rules(&format!("x-dialect: compose{FILE}"));
+        assert_eq!(first, expected);
+        assert_eq!(rules(&stored).0, expected);
+    }
+
+    #[test]
+    fn in_swarms_dialect_a_bind_has_only_the_rule_that_the_file_states() {
+        assert_eq!(rules(&format!("x-dialect: swarm{FILE}")).0, "shared shared");
+    }
+
+    fn rules(text: &str) -> (String, String) {
+        let (stack, stored) = standalone(text, "s", &Default::default()).unwrap();
+        let rules = stack.services.iter().flat_map(|service| service.spec.shoal.binds.values());
+        let words = rules.map(|it| format!("{}{}", it.data, if it.create { "+" } else { "" }));
+        (Vec::from_iter(words).join(" "), stored)
+    }
+}

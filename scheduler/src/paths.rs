@@ -1,0 +1,96 @@
+//! The nodes to which the binds of a task restrict it. The store checks the same rule.
+
+use crate::constraint;
+use shoal_model::host_path::{
+    BindData, HostBind, HostPath, PathHolder, PathKind, is_of_system, overlap,
+};
+use shoal_model::{Node, NodeId, TaskSpec};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What one bind demands of the node of its task.
+#[derive(Debug, Clone)]
+pub struct PathLimit<'a> {
+    pub bind: HostBind<'a>,
+    /// The nodes that have its data. Empty: no node has any yet.
+    pub homes: BTreeSet<NodeId>,
+    record: Option<Arc<HostPath>>,
+}
+
+/// Why a bind keeps a task from a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PathObstacle {
+    Missing,
+    /// The task would stay there for good, and the node has not said that it has the path.
+    Unanswered,
+    DataElsewhere,
+}
+
+impl<'a> PathLimit<'a> {
+    /// The limits for one slot of a service. `node` finds a node, unless it was removed.
+    pub fn all<'n>(
+        records: &[Arc<HostPath>],
+        spec: &'a TaskSpec,
+        (service, slot): (&str, u64),
+        node: &dyn Fn(NodeId) -> Option<&'n Node>,
+    ) -> Vec<Self> {
+        // Constraints that exclude another service's node say that this is other data.
+        let is_allowed = |holder: &PathHolder| {
+            let constraints = constraint::parse(&spec.placement.constraints).unwrap_or_default();
+            node(holder.node_id).is_none_or(|node| constraints.iter().all(|it| it.matches(node)))
+        };
+        let limit = |bind: HostBind<'a>| Self {
+            bind,
+            homes: homes(records, bind, (service, slot), &is_allowed),
+            record: records.iter().find(|record| record.is_at(bind.source)).cloned(),
+        };
+        spec.host_binds().map(limit).collect()
+    }
+
+    /// What keeps the task from this node.
+    pub fn obstacle(&self, node_id: NodeId) -> Option<PathObstacle> {
+        if !self.homes.is_empty() && !self.homes.contains(&node_id) {
+            return Some(PathObstacle::DataElsewhere);
+        }
+        if self.bind.is_provided || self.bind.rule.is_none() {
+            return None;
+        }
+        match self.record.as_ref()?.found.get(&node_id) {
+            Some(PathKind::Missing) => Some(PathObstacle::Missing),
+            None if self.bind.pins() && self.homes.is_empty() => Some(PathObstacle::Unanswered),
+            Some(PathKind::Files | PathKind::Special) | None => None,
+        }
+    }
+}
+
+/// The nearest claim counts: that of the slot, of the service, of the path, or of a nested path.
+/// A spec without a rule still stays with its own data, because a rollback may bring such a spec.
+fn homes(
+    records: &[Arc<HostPath>],
+    bind: HostBind<'_>,
+    (service, slot): (&str, u64),
+    is_allowed: &dyn Fn(&PathHolder) -> bool,
+) -> BTreeSet<NodeId> {
+    if slot == 0 || bind.data() == Some(BindData::Shared) {
+        return BTreeSet::new();
+    }
+    let follows_others =
+        matches!(bind.data(), Some(BindData::One | BindData::None)) && !is_of_system(bind.source);
+    let distance = |record: &HostPath, holder: &PathHolder| {
+        let is_exact = record.is_at(bind.source);
+        let is_own = is_exact && holder.service.as_deref() == Some(service);
+        let counts = if is_own {
+            holder.slot == slot || bind.data() != Some(BindData::Each)
+        } else {
+            follows_others && is_allowed(holder)
+        };
+        counts.then_some((!is_exact, !is_own, is_own && holder.slot != slot))
+    };
+    let mut claims = Vec::new();
+    for record in records.iter().filter(|record| overlap(&record.path, bind.source)) {
+        let holders = record.holders.iter();
+        claims.extend(holders.filter_map(|it| Some((distance(record, it)?, it.node_id))));
+    }
+    let nearest = claims.iter().map(|claim| claim.0).min();
+    claims.into_iter().filter(|claim| Some(claim.0) == nearest).map(|claim| claim.1).collect()
+}
