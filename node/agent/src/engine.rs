@@ -19,6 +19,7 @@ use shoal_engine::{
 use shoal_image::{Progress, RegistryAuth, machine_platform};
 use shoal_model::cluster::Redacted;
 use shoal_model::error::chain;
+use shoal_model::lifecycle::Lifecycle;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::reach::TASK_ID_LABEL;
@@ -608,6 +609,7 @@ fn config(task: &Task, deadline: Option<u64>) -> Result<ContainerConfig, Runtime
         working_dir: spec.dir.clone(),
         labels: labels(task),
         owner: Owner::Task(task.id),
+        runs_once: task.spec.lifecycle == Lifecycle::Compose,
         healthcheck: spec.healthcheck.clone(),
         stop_signal: spec.stop_signal.clone(),
         stop_timeout_s: spec

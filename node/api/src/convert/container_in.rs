@@ -57,6 +57,7 @@ pub(crate) fn container_config(
         owner: shoal_engine::Owner::User,
         secret_env: Vec::new(),
         ends_with_client: false,
+        runs_once: false,
     };
     if config.image.is_empty() {
         let reason = "config cannot be empty in order to create a container: no image specified";

@@ -490,6 +490,10 @@ pub struct ContainerConfig {
     /// Killed at a deadline that must be renewed; for tasks with `--on-partition stop`.
     pub fencing: Option<Fencing>,
     pub owner: Owner,
+    /// The agent gives its name and its volumes to a new container when it ends, so it must never
+    /// run again. No request of the API can set this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub runs_once: bool,
     /// A client starts the container, and it stops when no client is attached. No request of the
     /// API can set this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

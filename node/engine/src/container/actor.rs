@@ -290,8 +290,13 @@ impl ContainerActor {
         }
         self.stored.exit_code = ended.code;
         self.stored.oom_killed = ended.oom_killed;
-        self.stored.interrupted =
-            ended.fenced || ended.lost || self.stored.was_halted(run.adopted, ended.at);
+        // A server that exits with 0 because it was asked to has not completed any work.
+        let has_obeyed =
+            self.record.config.runs_once && self.stored.stopped_by_user && ended.code == 0;
+        self.stored.interrupted = has_obeyed
+            || ended.fenced
+            || ended.lost
+            || self.stored.was_halted(run.adopted, ended.at);
         self.stored.finished_at = Some(ended.at);
         self.stored.fenced = ended.fenced;
         if ended.fenced {

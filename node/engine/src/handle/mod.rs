@@ -123,7 +123,9 @@ impl EngineHandle {
     /// [`EngineError::Start`] carries the exit code that `docker run` ends with; nothing of the
     /// attempt is left.
     pub async fn start_container(&self, name: &str) -> Result<()> {
-        self.controllable(name, "start").await?.ask(self.by(Start)).await
+        let entry = self.controllable(name, "start").await?;
+        refuse_second_run(&entry.info())?;
+        entry.ask(self.by(Start)).await
     }
 
     /// Asks a container to stop and kills it after the grace. `None`: the container's own grace and
@@ -212,7 +214,8 @@ impl EngineHandle {
         Ok(())
     }
 
-    /// Stops if it runs, then starts.
+    /// Stops if it runs, then starts. One that [runs once](ContainerConfig::runs_once) is only
+    /// stopped, and its task gets a new container.
     ///
     /// # Errors
     /// Any error from stopping or starting.
@@ -223,6 +226,10 @@ impl EngineHandle {
         signal: Option<&str>,
     ) -> Result<()> {
         let entry = self.controllable(name, "restart").await?;
+        if entry.info().config.runs_once {
+            refuse_second_run(&entry.info())?;
+            return self.stop(name, grace, signal).await;
+        }
         if entry.info().state.status.is_active() {
             self.stop_entry(&entry, grace, signal, Purpose::Restart).await?;
         }
@@ -597,4 +604,15 @@ async fn end_of_run(entry: &Entry) {
         |now: &Snapshot| now.gone || now.exits > before || !now.info.state.status.is_running();
     // An error means that the actor is gone, and the run with it.
     drop(snapshots.wait_for(is_over).await);
+}
+
+/// Its successor may be writing to the same volumes.
+fn refuse_second_run(info: &ContainerInfo) -> Result<()> {
+    if info.config.runs_once && info.state.started_at.is_some() && !info.state.status.is_active() {
+        return Err(EngineError::conflict(format!(
+            "container `{}` is an ended run of a task: use `shoal svc restart` on its service",
+            info.name
+        )));
+    }
+    Ok(())
 }
