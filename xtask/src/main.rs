@@ -324,6 +324,7 @@ fn install_for_long() -> Result<Variables> {
     programs.push(tools::rclone()?);
     let mut variables = witnesses_for_ci(programs)?;
     variables.push(("SHOAL_PROMETHEUS", tools::prometheus()));
+    variables.extend(tools::rabbitmq().map(|path| ("SHOAL_RABBITMQ", path)));
     variables.push(("SHOAL_PORCUPINE", tools::porcupine()?));
     variables.push(("SHOAL_KEYCLOAK", providers::keycloak()?));
     Ok(variables)

@@ -62,6 +62,11 @@ pub(crate) fn prometheus() -> PathBuf {
     from_conda_forge("prometheus", "2.34.0", "prometheus").unwrap_or_else(|| "prometheus".into())
 }
 
+/// The path of `rabbitmq-server`. Debian's package would start it as a service of the machine.
+pub(crate) fn rabbitmq() -> Option<PathBuf> {
+    from_conda_forge("rabbitmq-server", "4.2.5", "rabbitmq-server")
+}
+
 /// The path of the Nomad that benchmarks run beside Shoal, unless `SHOAL_BENCH_NOMAD` names another
 /// one.
 pub(crate) fn nomad() -> PathBuf {

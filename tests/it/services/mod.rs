@@ -3,6 +3,7 @@
 mod automation;
 mod everyday;
 mod hardware;
+mod lifecycle;
 mod maintenance;
 mod one_offs;
 mod placement;

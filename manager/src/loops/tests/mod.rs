@@ -11,6 +11,7 @@ mod cures;
 mod deadlines;
 mod full_disks;
 mod jobs;
+mod lifecycle;
 mod networks;
 mod one_offs;
 mod outages;
