@@ -94,6 +94,7 @@ mod opaque;
 pub mod placement;
 pub mod platform;
 pub mod probe;
+pub mod project_files;
 pub mod query;
 pub mod quote;
 pub mod reach;

@@ -50,7 +50,7 @@ pub enum Submounts {
 pub struct ImageMount {
     pub image: String,
     pub target: String,
-    /// The flag as the user gave it. The mount is never writable, whatever it says.
+    /// The flag as the user gave it. Only [project files](crate::project_files) are ever writable.
     pub read_only: bool,
     /// The part of the image that is mounted; empty: all of it.
     pub subpath: String,

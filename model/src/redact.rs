@@ -364,10 +364,18 @@ impl Redact for ContainerSpec {
             cap_add: self.cap_add,
             cap_drop: self.cap_drop,
             mounts: self.mounts.redacted(),
-            image_mounts: self.image_mounts,
+            image_mounts: self.image_mounts.redacted(),
             secrets: self.secrets,
             ..Self::default()
         }
+    }
+}
+
+impl Redact for crate::mount::ImageMount {
+    /// The tag and the digest of project files would confirm a guess at a password in them.
+    fn redacted(self) -> Self {
+        let image = crate::project_files::repository_of(&self.image).unwrap_or(&self.image);
+        Self { image: image.to_owned(), ..self }
     }
 }
 

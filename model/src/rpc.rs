@@ -72,6 +72,8 @@ pub enum Method {
     ReadBackup = 68,
     /// Which of the listed paths the node lacks.
     MissingPaths = 91,
+    /// To which of the listed project files tasks have written on the node.
+    WrittenCopies = 97,
     /// The requests that the node's proxy has had in the last day.
     RequestHistory = 110,
     /// The state of the node's proxy and of its ports ([`crate::ingress_check::CheckIngress`]).
@@ -118,7 +120,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 46] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -148,6 +150,7 @@ impl Method {
         Self::TaskLoads,
         Self::MissingPaths,
         Self::InspectPaths,
+        Self::WrittenCopies,
         Self::Resources,
         Self::Images,
         Self::Pieces,
@@ -202,6 +205,7 @@ impl Method {
             | Self::TaskLoads
             | Self::MissingPaths
             | Self::InspectPaths
+            | Self::WrittenCopies
             | Self::Resources
             | Self::TakeImage
             | Self::ListBackups

@@ -75,6 +75,9 @@ pub struct StackBasis {
     pub is_spread: bool,
     /// The volumes of which the user has said that several tasks may write them.
     pub many_writers: Vec<String>,
+    /// The volumes and images that [paths of the project](crate::project_files) have become, the
+    /// most recently used first. Each repository is there once.
+    pub path_sources: Vec<String>,
 }
 
 /// When the leader removes a preview, together with the volumes that it has made.

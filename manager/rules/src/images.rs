@@ -8,6 +8,7 @@
 use shoal_model::ServiceSpec;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::error::printable;
+use shoal_model::project_files::repository_of;
 use shoal_model::reference::Reference;
 use shoal_model::stack_images::{self, parse_unambiguous, stack_of};
 use shoal_store::State;
@@ -77,7 +78,9 @@ fn judge<'a>(
 ) -> Result<Option<Proof>, ImageRefusal> {
     let name = parse_unambiguous(image);
     let name = name.ok_or_else(|| ImageRefusal::NotAName(printable(image, NAME_CHARS_MAX)))?;
-    let is_allowed = allowed.any(|pattern| stack_images::matches(pattern, &name));
+    // Whoever mounts project files can write to the copy that their stack's tasks use.
+    let is_allowed = repository_of(image).is_none()
+        && allowed.any(|pattern| stack_images::matches(pattern, &name));
     let owner = stack_of(&name).map(str::to_owned);
     let stack = stack.to_owned();
     match (owner, name.digest().is_some()) {
@@ -194,6 +197,7 @@ mod tests {
             ("shop-web@DIGEST", "if it can be pulled"),
             ("stack.invalid/shop_x/y", "other stack"),
             ("stack.invalid/bank/web@DIGEST", "other stack"),
+            ("stack.invalid/base/project.files/conf@DIGEST", "other stack"),
             ("postgres", "unpinned"),
             ("registry.example.com/private:1", "unpinned"),
             ("DIGEST", "no name"),

@@ -20,7 +20,7 @@ use shoal_model::stack::{self, Dialect, Item, Stack, StackBasis};
 use shoal_model::{DeploymentId, Service};
 use shoal_rules::deployment::order::Order;
 use shoal_rules::deployment::steps::Steps;
-use shoal_rules::deployment::{binds, canary, dialect, feasibility, restoration};
+use shoal_rules::deployment::{binds, canary, dialect, feasibility, project_paths, restoration};
 use shoal_rules::host_paths::admission::{self, PathPlan};
 use shoal_rules::host_paths::records::PathAnswers;
 use shoal_rules::judge::canary_health;
@@ -90,6 +90,7 @@ impl Handler for GetStackBasis {
             dialect: dialect::of_stack(call.state, &self.0),
             is_spread: dialect::is_spread(call.state, &self.0),
             many_writers: dialect::many_writers(call.state, &self.0),
+            path_sources: project_paths::sources(call.state, &self.0),
         })
     }
 }

@@ -7,6 +7,7 @@ use shoal_model::digest::Digest;
 use shoal_model::images::{
     DownloadPlan, DownloadState, ImagePeer, RegistryUse, STARVED_AFTER_MS, scatter,
 };
+use shoal_model::project_files::ANY_ARCHITECTURE;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_store::State;
@@ -67,6 +68,9 @@ impl Downloads {
     }
 
     pub(super) fn is_moving(&self, image: &Digest, architecture: &str) -> bool {
+        if architecture == ANY_ARCHITECTURE {
+            return self.downloads.keys().any(|(moving, _)| moving == image);
+        }
         self.downloads.contains_key(&(image.clone(), architecture.to_owned()))
     }
 

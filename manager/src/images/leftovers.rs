@@ -3,6 +3,7 @@
 
 use super::catalogue::task_images;
 use shoal_model::access::allowance::Allowed;
+use shoal_model::project_files::repository_of;
 use shoal_model::reference::Reference;
 use shoal_model::stack_images::{self, REGISTRY, StackHoldings, StackImage, StackLeftovers};
 use shoal_model::{NodeId, ServiceSpec, Timestamp};
@@ -86,6 +87,10 @@ impl<'a> Uses<'a> {
         // A tag in a living stack may be that of a base image, or of a release that is still to
         // come.
         let keeps = |image: &StackImage, tag: &Reference| {
+            // Project files are uploaded again whenever a deployment needs them.
+            if repository_of(&tag.repository()).is_some() {
+                return false;
+            }
             let newest = released.get(&tag.repository()).copied().flatten();
             let is_outdated = image.tagged.zip(newest).is_some_and(|(own, newest)| own < newest);
             (self.stacks.contains(image.stack.as_str()) && !is_outdated)
@@ -127,6 +132,7 @@ mod tests {
             (image(7, "gone/bare"), "a service has its tag", false),
             (image(8, "gone"), "a service has its id", false),
             (image(9, "common/base"), "it is allowed to others", false),
+            (image(10, "shop/project.files/conf:1"), "no version mounts them", true),
         ];
         let pinned = format!("any:1@{}", Digest::from_sha256([104; 32]));
         let mut uses = Uses {

@@ -5,6 +5,7 @@ use super::downloads::Downloads;
 use super::{leftovers, names};
 use shoal_model::digest::Digest;
 use shoal_model::images::{CopyProgress, HeldImage, ImageDirectives, Need, Provenance, SecondCopy};
+use shoal_model::project_files::ANY_ARCHITECTURE;
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeState, Service};
 use shoal_store::State;
@@ -44,6 +45,8 @@ pub(super) fn orders(
     let machine = architecture(state, node);
     let pinned: BTreeSet<_> = if manages { state.pinned_digests().collect() } else { [].into() };
     for digest in pinned {
+        let is_for_all = only_holder(catalogue, digest, ANY_ARCHITECTURE).is_some();
+        let machine = if is_for_all { ANY_ARCHITECTURE } else { machine };
         let holder = only_holder(catalogue, digest, machine);
         let holder = holder.filter(|_| !downloads.is_moving(digest, machine));
         if holder.and_then(|holder| spare_keeper(state, catalogue, holder, machine)) == Some(node)
@@ -192,7 +195,7 @@ fn spare_keeper(
         *id != holder
             && is_manager(state, *id)
             && catalogue.knows(*id)
-            && architecture(state, *id) == machine
+            && [ANY_ARCHITECTURE, architecture(state, *id)].contains(&machine)
     })
 }
 

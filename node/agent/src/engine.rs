@@ -532,7 +532,10 @@ fn running(info: &ContainerInfo) -> Running {
         pid: info.state.pid,
         ports: ports.into_iter().collect(),
         health: health(info),
-        has_volumes: info.mounts.iter().any(|mount| mount.kind == MountPointKind::Volume),
+        has_volumes: info
+            .mounts
+            .iter()
+            .any(|mount| mount.kind == MountPointKind::Volume && !mount.is_project_copy()),
         nested_volumes: nested_volumes::of(info),
         anonymous_volumes: anonymous_volumes::of(info),
     }

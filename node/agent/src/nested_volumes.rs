@@ -50,6 +50,7 @@ fn points(info: &ContainerInfo) -> impl Iterator<Item = &MountPoint> {
         let above = others.filter(|other| target.starts_with(&other.target));
         let is_in_named = above
             .max_by_key(|other| other.target.len())
+            .filter(|nearest| !nearest.is_project_copy())
             .is_some_and(|nearest| nearest.kind == MountPointKind::Volume && !nearest.anonymous);
         point.anonymous && !is_asked && is_in_named
     })

@@ -91,6 +91,7 @@ impl Engine {
             containers_dir,
             closing: options.closing.into(),
             base_layer: crate::images::base_layer::ensure(&options.data_root),
+            project_copies: tokio::sync::RwLock::default(),
             accounts: Mutex::new(BTreeMap::new()),
             options,
         });

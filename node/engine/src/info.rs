@@ -189,6 +189,11 @@ pub struct MountPoint {
 }
 
 impl MountPoint {
+    /// Whether it is a volume with a copy of project files, which come from the image `image_id`.
+    pub fn is_project_copy(&self) -> bool {
+        self.kind == MountPointKind::Volume && !self.image_id.is_empty()
+    }
+
     /// The driver of a volume, and nothing for another kind of mount.
     pub fn driver(&self) -> &str {
         let built_in = if self.kind == MountPointKind::Volume { "local" } else { "" };

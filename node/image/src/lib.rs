@@ -47,6 +47,7 @@ mod layer;
 mod machine;
 mod manifest;
 mod progress;
+mod project_files;
 mod pull;
 mod push;
 mod rebuild;

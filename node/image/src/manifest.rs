@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_model::Timestamp;
 use shoal_model::digest::Digest;
+use shoal_model::project_files::ANY_ARCHITECTURE;
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -299,7 +300,8 @@ impl ParsedConfig {
     pub(crate) fn check_platform(&self, wanted: &Platform) -> Result<(), ManifestError> {
         let os = self.config.os().to_string();
         let architecture = self.config.architecture().to_string();
-        if os == wanted.os && architecture == wanted.parts().0 {
+        if os == wanted.os && [ANY_ARCHITECTURE, wanted.parts().0].contains(&architecture.as_str())
+        {
             return Ok(());
         }
         Err(ManifestError::OtherPlatform {

@@ -3,8 +3,8 @@
 use crate::ingress::{self, OwnProxy};
 use crate::json::{self, ResourcesRequest};
 use crate::questions::{
-    CheckNetwork, FindMissingPaths, ListBackups, ReadAudit, ReadAuditState, ReadRequestHistory,
-    ReadUsage, TEXT_LENGTH_MAX,
+    CheckNetwork, FindMissingPaths, FindWrittenCopies, ListBackups, ReadAudit, ReadAuditState,
+    ReadRequestHistory, ReadUsage, TEXT_LENGTH_MAX,
 };
 use crate::storage::Storage;
 use crate::{access_port, disk, docker, events, log_stream, paths, prune, usage};
@@ -78,6 +78,12 @@ impl OwnNode for Responder {
             Method::InspectPaths => Box::pin(answer::<InspectPaths>(stream, async move |asked| {
                 Ok(paths::inspect(engine, asked).await)
             })),
+            Method::WrittenCopies => {
+                Box::pin(answer::<FindWrittenCopies>(stream, async move |images| {
+                    let written = engine.written_copies(images).await;
+                    written.map_err(|err| RpcError::new(ErrorCode::Unavailable, chain(&err)))
+                }))
+            }
             Method::RequestHistory => {
                 Box::pin(answer::<ReadRequestHistory>(stream, async move |query| {
                     self.requests.query(query).await.ok_or_else(stopping)

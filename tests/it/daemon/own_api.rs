@@ -66,6 +66,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
             "post /providers",
             "post /providers/{name}/users",
             "post /restores",
+            "post /stacks/{name}/files",
             "post /swarm/backups/restore",
             "post /swarm/restore",
         ];

@@ -148,6 +148,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::TaskLoads => vec![frames!(vec![TaskId::from_bits(1)])],
         Method::MissingPaths => vec![frames!(vec!["/etc/shadow"])],
         Method::InspectPaths => vec![frames!((vec!["/etc/shadow"], false))],
+        Method::WrittenCopies => vec![frames!(vec!["../../etc"])],
         Method::RequestHistory => {
             vec![frames!((None::<String>, None::<String>, 0u64, 60u32, 1u32, None::<()>))]
         }

@@ -1,6 +1,6 @@
 //! Stacks: deployments that the leader carries out, and the versions that it keeps.
 
-use super::endpoint::{DockerObject, Endpoint, Lines, Method};
+use super::endpoint::{Binary, DockerObject, Endpoint, Lines, Method};
 use super::image::SecondCopy;
 use super::plan::ServicePlan;
 use super::progress::Progress;
@@ -20,6 +20,12 @@ pub const DEPLOY: Endpoint<Deployed, (), DeployRequest> = Endpoint::new(
     Method::Post,
     "/stacks/{name}/deploy",
     "Commits a version of a stack, all of it or nothing. The leader then carries it out.",
+);
+pub const UPLOAD_FILES: Endpoint<UploadedFiles, FilesQuery, Binary> = Endpoint::new(
+    Method::Post,
+    "/stacks/{name}/files",
+    "Makes an image of the stack from a file or folder of its project, for its services to mount. The body is a tar \
+     archive in which that file or folder is called `content`.",
 );
 pub const ROLL_BACK: Endpoint<Deployed, (), RollbackRequest> = Endpoint::new(
     Method::Post,
@@ -152,6 +158,9 @@ objects! {
     }
     omitempty {
         release: Release,
+        /// The paths that are mounted as project files although the Compose file does not say so.
+        /// The version is refused if it replaces such a folder after tasks have written to it.
+        guessed_paths: Vec<String>,
         /// The logs of the builds that have made the images. The last 32 KiB are kept.
         build_log: String,
         /// The dialect in which the file was read. A stack never goes back to `swarm`.
@@ -166,6 +175,15 @@ objects! {
         spread: bool,
         /// The volumes of which the user has said that several tasks may write them.
         many_writers: Vec<String>,
+        /// The volumes and images that paths of the project have become, the most recently used
+        /// first.
+        path_sources: Vec<String>,
+    }
+
+    /// Project files that the cluster has.
+    pub struct UploadedFiles {
+        /// The source for a mount of the type `image`, with its digest.
+        image: String,
     }
 
     /// Where a version came from. A text that is not known is empty. Events and alerts show all of
@@ -434,6 +452,10 @@ objects! {
         secrets: BTreeMap<String, Option<u64>>,
         configs: BTreeMap<String, Option<u64>>,
     }
+    omitempty {
+        /// The images of the project's files, with their digests.
+        project_files: Vec<String>,
+    }
 }
 
 impl StackBasis {
@@ -441,6 +463,16 @@ impl StackBasis {
     pub fn of_new_stack() -> Self {
         Self { dialect: Dialect::Compose, ..Self::default() }
     }
+}
+
+/// The parameters of [`UPLOAD_FILES`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct FilesQuery {
+    /// The path in the project, such as `./nginx.conf`.
+    pub path: String,
+    /// The tag of the image, by which the client recognises the same files again.
+    pub tag: String,
 }
 
 /// The parameters of [`CONTENT`] and [`BUILD_LOG`].

@@ -15,6 +15,7 @@ pub mod dialect;
 pub mod feasibility;
 pub mod order;
 pub mod passwords;
+pub mod project_paths;
 pub mod restoration;
 pub mod reversal;
 pub(crate) mod standing;

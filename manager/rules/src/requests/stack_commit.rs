@@ -2,7 +2,7 @@
 
 use crate::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
 use crate::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
-use crate::deployment::{binds, canary, dialect, passwords, reversal};
+use crate::deployment::{binds, canary, dialect, passwords, project_paths, reversal};
 use crate::volumes::writers;
 use crate::{Failure, images, labels, preview, rollback, service, together};
 use shoal_model::cluster::Redacted;
@@ -286,6 +286,7 @@ pub fn trial(
         let name = &service.spec.name;
         let before = copy.state().clone();
         let mut warnings = check_renaming(&before, &left_out, &service.spec)?;
+        warnings.extend(project_paths::check(&at_start, &service.spec, steps)?);
         let restart = is_restart_due(&stack, &before, name);
         let writes = canary::release(&before, steps, &stack, service, restart)?;
         outcome.unchanged.extend(writes.is_empty().then(|| name.clone()));

@@ -5,6 +5,7 @@ use shoal_model::control::{
     CanaryHealth, CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange,
     StackSummary, StackView, TaskFailure, VersionProgress, VersionStanding,
 };
+use shoal_model::project_files::repository_of;
 use shoal_model::release::Release;
 use shoal_model::secret::{OnChange, SecretKind};
 use shoal_model::stack::{Content, DeploymentState, Item, SecretData, StackVersion, Stage};
@@ -171,6 +172,8 @@ pub(crate) fn content(items: Vec<Item>) -> wire::StackContent {
         match item.content {
             Content::File(chunk) => all.file.push_str(&chunk.0),
             Content::Service(it) => {
+                let images = it.spec.task.container.images();
+                all.project_files.extend(images.filter(|it| repository_of(it).is_some()).cloned());
                 drop(all.images.insert(it.spec.name, it.spec.task.container.image))
             }
             Content::Secret(it) => {
@@ -186,5 +189,7 @@ pub(crate) fn content(items: Vec<Item>) -> wire::StackContent {
             Content::Network(_) | Content::Disabled(_) | Content::BuildLog(_) => {}
         }
     }
+    all.project_files.sort();
+    all.project_files.dedup();
     all
 }

@@ -19,7 +19,7 @@ pub struct ContainerMount {
 pub enum MountSource {
     /// A bind, a volume or a tmpfs.
     Common(MountKind),
-    /// The files of an image, by name or id. Always read-only.
+    /// The files of an image, by name or id. Read-only, unless they are a project's files.
     Image(String),
 }
 

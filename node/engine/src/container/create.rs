@@ -5,7 +5,7 @@ use super::actor::ContainerParts;
 use super::directory::Peer;
 use super::env::Env;
 use super::record::{ContainerDir, ContainerRecord, StateRecord};
-use super::start;
+use super::{project_mounts, start};
 use crate::config::network_request::NetworkRequest;
 use crate::config::{
     ContainerConfig, HostConfig, NamespaceMode, NetworkMode, RestartPolicy, merge,
@@ -50,15 +50,17 @@ pub(crate) async fn create(
     let inherited = inherited_mounts(env, &config).await?;
     let mut requests = mounts::requests(&config, inherited, &env.options.data_root)?;
     reuse_kept_volumes(env, &config, &mut requests).await?;
+    project_mounts::redirect(env, &config, &mut requests)?;
     let lease = env
         .images
         .lease(&image, &id.to_string())
         .map_err(|err| EngineError::Image { kind: ErrorKind::Conflict, message: chain(&err) })?;
     let mut made_volumes = Vec::new();
     let made = async {
-        let points =
+        let mut points =
             mount_points(env, id, requests, config.host.id_map.as_ref(), &mut made_volumes).await?;
         copy_up(env, &image, &points).await?;
+        project_mounts::prepare(env, &image, &config, &mut points).await?;
         let record = ContainerRecord {
             id,
             name,
@@ -357,7 +359,7 @@ async fn inherited_mounts(env: &Env, config: &ContainerConfig) -> Result<Vec<Mou
     Ok(inherited)
 }
 
-/// Puts the [kept volumes](ContainerConfig::kept_volumes) that still exist in the place of new ones.
+/// Puts the [kept volumes](ContainerConfig::kept_volumes) that still exist in place of new ones.
 async fn reuse_kept_volumes(
     env: &Env,
     config: &ContainerConfig,
@@ -385,6 +387,8 @@ async fn mount_points(
 ) -> Result<Vec<MountPoint>> {
     let mut points = Vec::with_capacity(requests.len());
     for MountRequest { mut point, volume } in requests {
+        let _no_removal =
+            if point.is_project_copy() { Some(env.project_copies.read().await) } else { None };
         if let Some(socket) = &env.options.api_socket {
             mounts::redirect_docker_socket(&mut point, socket);
         }

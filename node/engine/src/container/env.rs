@@ -44,6 +44,9 @@ pub(crate) struct Env {
     pub(crate) directory: OnceLock<Directory>,
     pub(crate) removed_log_sink: OnceLock<RemovedLogSink>,
     pub(crate) sources: Sources,
+    /// Is shared while a container takes copies of project files into use, and held alone while a
+    /// copy is removed.
+    pub(crate) project_copies: tokio::sync::RwLock<()>,
     pub(crate) policy: tokio::sync::watch::Sender<Arc<Policy>>,
     pub(crate) containers_dir: PathBuf,
     /// The daemon is stopping all containers: none may start.

@@ -17,6 +17,7 @@ pub(crate) mod logs;
 pub(crate) mod meter;
 pub(crate) mod names;
 pub(crate) mod networks;
+pub(crate) mod project_mounts;
 mod quarantine;
 pub(crate) mod record;
 pub(crate) mod recover;

@@ -1,6 +1,7 @@
 //! Removes a container's data.
 
 use super::env::Env;
+use super::project_mounts;
 use super::record::{ContainerDir, ContainerRecord};
 use crate::disk::{self, blocking};
 use crate::error::{EngineError, Result, chain};
@@ -39,6 +40,7 @@ pub(super) async fn remove(
     }
     env.sources.forget(record.id);
     env.volumes.send(UnuseVolumes(record.id)).await?;
+    project_mounts::release(&env, &record.mounts).await;
     if volumes {
         for name in record.anonymous_volumes() {
             match env.drivers.remove(&name, false, None).await {

@@ -14,6 +14,7 @@ pub(crate) mod list;
 pub(crate) mod networks;
 pub(crate) mod objects;
 pub(crate) mod observe;
+mod project_files;
 pub(crate) mod staging;
 
 use crate::config::{ContainerConfig, Fencing, TerminalSize, signal};

@@ -10,6 +10,7 @@ pub(crate) mod marks;
 pub(crate) mod mounts;
 mod options;
 pub(crate) mod plugins;
+pub(crate) mod project_copy;
 pub(crate) mod sources;
 pub(crate) mod staging;
 

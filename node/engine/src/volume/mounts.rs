@@ -6,6 +6,7 @@ use crate::error::{EngineError, Result};
 use crate::info::{MountPoint, MountPointKind};
 use shoal_model::Labels;
 use shoal_model::mount::is_tmpfs_flag;
+use shoal_model::project_files::repository_of;
 use shoal_model::spec::MountKind;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -264,7 +265,7 @@ fn from_mount(mount: &ContainerMount) -> Result<MountRequest> {
     let options = &mount.options;
     let mut volume = VolumeRequest::default();
     let mut point = MountPoint {
-        writable: !mount.read_only && kind != MountPointKind::Image,
+        writable: !mount.read_only,
         create_source: options.create_source,
         subpath: options.subpath.clone(),
         submounts: options.submounts,
@@ -285,7 +286,11 @@ fn from_mount(mount: &ContainerMount) -> Result<MountRequest> {
             words.extend((mode != 0).then(|| format!("mode={mode:o}")));
             point.mode = words.join(",");
         }
-        MountSource::Image(name) => point.name = name,
+        MountSource::Image(name) => {
+            // Project files are mounted as a copy.
+            point.writable &= repository_of(&name).is_some();
+            point.name = name;
+        }
     }
     Ok(MountRequest { point, volume })
 }

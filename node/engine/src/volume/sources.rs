@@ -85,7 +85,7 @@ impl Sources {
 
     /// Keeps the mounted images until [`Self::forget`].
     pub(crate) fn keep_images(&self, id: ContainerId, points: &[MountPoint]) -> Result<()> {
-        for point in points.iter().filter(|point| point.kind == MountPointKind::Image) {
+        for point in points.iter().filter(|point| !point.image_id.is_empty()) {
             let image = self.images.resolve(&point.image_id);
             let lease = image.and_then(|image| self.images.lease(&image, &id.to_string()));
             let lease = lease.map_err(|err| resolve_error(&point.name, err))?;

@@ -106,6 +106,7 @@ fn changes(stack: &str, old: &StackContent, new: &StackContent) -> String {
     let parts = [
         (!names.is_empty(), code.as_str()),
         (old.file != new.file, "changed file"),
+        (old.project_files != new.project_files, "changed project files"),
         (old.secrets != new.secrets, "changed secrets"),
         (old.configs != new.configs, "changed configs"),
     ];
@@ -133,8 +134,10 @@ pub(super) async fn text(client: &Client, stack: &str, version: u64) -> Result<S
 
 /// The resolved file, and below it as comments what the file does not say: the digests, and the
 /// versions of data.
-fn as_text(StackContent { file, images, secrets, configs }: StackContent) -> String {
+fn as_text(content: StackContent) -> String {
+    let StackContent { file, images, secrets, configs, project_files } = content;
     let images = images.iter().map(|(name, image)| format!("# image of {name}: {image}"));
+    let images = images.chain(project_files.iter().map(|image| format!("# files: {image}")));
     let files = [("secret", secrets), ("config", configs)].into_iter().flat_map(|(kind, all)| {
         all.into_iter().map(move |(name, version)| match version {
             Some(number) => format!("# {kind} {name}: version {number}"),

@@ -3,6 +3,7 @@
 use super::check::Check;
 use shoal_model::access::allowance::{Allowed, bind_path};
 use shoal_model::mount::{MountOptions, Submounts, is_tmpfs_flag};
+use shoal_model::project_files::PATH_LABEL;
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::stack::PREVIEW_LABEL;
 use shoal_model::volume::sharing;
@@ -41,7 +42,7 @@ impl Check<'_> {
                 self.admins_only(!sharing::is_local_driver(driver), FIELD, what);
                 let what = "give a volume's driver options, which can mount any path or disk";
                 self.admins_only(!options.is_empty(), FIELD, what);
-                let harmless = [sharing::LABEL, PREVIEW_LABEL];
+                let harmless = [sharing::LABEL, PREVIEW_LABEL, PATH_LABEL];
                 self.labels("Mounts.VolumeOptions.Labels", labels, None, &harmless);
                 if !name.is_empty() {
                     self.mounted_volume(name, service);

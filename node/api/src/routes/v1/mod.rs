@@ -22,6 +22,7 @@ mod nodes;
 mod one_offs;
 mod peers;
 mod placement;
+mod project_files;
 mod provider_logins;
 mod providers;
 mod reach;
@@ -61,6 +62,7 @@ pub(super) fn routes() -> Vec<Route> {
         nodes::routes,
         one_offs::routes,
         placement::routes,
+        project_files::routes,
         provider_logins::routes,
         providers::routes,
         reach::routes,

@@ -2,6 +2,7 @@
 //! sends in pieces.
 
 use super::binds;
+use super::project_files;
 use super::rollouts::write_plan;
 use crate::body::{BodyPath, Dialect, Typed};
 use crate::caller::Permission::{Read, ReadSensitive, Write};
@@ -91,7 +92,12 @@ async fn basis(api: Api, call: V1) -> ApiResult<wire::StackBasis> {
         stack::Dialect::Swarm => wire::Dialect::Swarm,
         stack::Dialect::Compose => wire::Dialect::Compose,
     };
-    Ok(wire::StackBasis { spread: basis.is_spread, many_writers: basis.many_writers, dialect })
+    Ok(wire::StackBasis {
+        spread: basis.is_spread,
+        many_writers: basis.many_writers,
+        path_sources: basis.path_sources,
+        dialect,
+    })
 }
 
 async fn content(api: Api, call: V1<wire::ContentQuery>) -> ApiResult<wire::StackContent> {
@@ -125,9 +131,12 @@ async fn roll_back(api: Api, call: V1<(), wire::RollbackRequest>) -> ApiResult<w
     let plan = options.plan;
     let networks = network_names(&api).await?;
     let options = read_options(&options);
+    let written = project_files::written(&api, &name, &cluster::services(&api).await?).await;
+    let stack = name.clone();
     let request = RollBackStack { name, id, to, options, plan, restores_secrets: restore_secrets };
     let deployed = ask(&api, request).await?;
-    let warnings = binds::warnings(&api, &deployed.binds).await;
+    let mut warnings = binds::warnings(&api, &deployed.binds).await;
+    warnings.extend(project_files::review_rollback(&api, stack, &written, deployed.restores).await);
     Ok(answer(id, deployed, warnings, &networks))
 }
 
@@ -157,7 +166,10 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         present: cluster::services(&api).await?,
         warnings: Vec::new(),
     };
+    let guessed = body.guessed_paths.clone();
     let items = reader.items(body).await?;
+    let written = project_files::written(&api, &name, &reader.present).await;
+    reader.warnings.extend(project_files::review(&name, &written, &items, &guessed)?);
     reader.warnings.extend(review(&api, &items).await?);
     let (pieces, items) = stack::pieces(items);
     let id = DeploymentId::from_bits(rand::random());

@@ -1,0 +1,132 @@
+//! What the paths of a stack's project have become, and what keeps a change of that from starting a
+//! service without its data. See docs/reference/project-files.md.
+
+use super::steps::Steps;
+use crate::Failure;
+use shoal_model::project_files::{PATH_LABEL, VOLUME_KEY_PREFIX, repository_of};
+use shoal_model::spec::{Mount, MountKind};
+use shoal_model::stack::Stack;
+use shoal_model::{ContainerSpec, ServiceSpec};
+use shoal_store::State;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// See [`shoal_model::stack::StackBasis::path_sources`].
+pub fn sources(state: &State, stack: &str) -> Vec<String> {
+    let versions = state.stack_by_name(stack).into_iter().flat_map(Stack::versions).rev();
+    let parts = versions.flat_map(|version| state.parts_of(version.deployment_id));
+    let declared = parts.filter_map(|part| Some(&part.item.service()?.spec));
+    let running = state.services_of_stack(stack).into_iter().map(|service| &service.spec);
+    let mut all = Vec::<&str>::new();
+    for spec in declared.chain(running) {
+        let container = &spec.task.container;
+        all.extend(container.mounts.iter().filter_map(|mount| Some(data_folder(mount)?.0)));
+        let images = container.image_mounts.iter().map(|mount| mount.image.as_str());
+        all.extend(images.filter(|image| repository_of(image).is_some()));
+    }
+    // A volume outlives its stack, and one that was adopted comes before its first version.
+    let start = format!("{stack}_{VOLUME_KEY_PREFIX}");
+    let own = state.volumes().filter(|volume| volume.stack().is_none_or(|owner| owner == stack));
+    all.extend(own.map(|volume| volume.name.as_str()).filter(|name| name.starts_with(&start)));
+    let mut seen = BTreeSet::new();
+    all.retain(|source| seen.insert(repository_of(source).unwrap_or(source).to_owned()));
+    all.into_iter().map(str::to_owned).collect()
+}
+
+/// The warnings about the mounts that `spec` changes from or to a path of the project.
+///
+/// # Errors
+/// The service would start without data that it has now, and the file does not ask for that.
+pub(crate) fn check(
+    state: &State,
+    spec: &ServiceSpec,
+    steps: &Steps<'_>,
+) -> Result<Vec<String>, Failure> {
+    for mount in &spec.task.container.mounts {
+        check_adopted(state, steps, spec, mount)?;
+    }
+    let service = &spec.name;
+    let Some(stored) = state.service_by_name(service) else { return Ok(Vec::new()) };
+    let new = &spec.task.container;
+    let mut warnings = Vec::new();
+    for old in &stored.spec.task.container.mounts {
+        let target = &old.target;
+        let successor = new.mounts.iter().find(|mount| mount.target == *target);
+        if let MountKind::Bind { source, .. } = &old.kind
+            && !old.read_only
+            && has_files_at(new, target)
+        {
+            warnings.push(format!(
+                "service `{service}` now gets `{target}` from the project. What it has written \
+                 there stays in `{source}` on its nodes"
+            ));
+        }
+        let is_bind = successor.is_some_and(|mount| matches!(mount.kind, MountKind::Bind { .. }));
+        if let Some((volume, path)) = data_folder(old)
+            && (is_bind || has_files_at(new, target))
+        {
+            if steps.is_rollback {
+                return Err(Failure::precondition(format!(
+                    "in that version `{path}` was no volume, so service `{service}` would run \
+                     without the data in `{volume}`: deploy that version's files instead"
+                )));
+            }
+            warnings.push(format!(
+                "service `{service}` no longer gets the data of `{path}`, which is set aside in \
+                 volume `{volume}`"
+            ));
+        }
+    }
+    Ok(warnings)
+}
+
+/// Refuses a new volume for a folder that the stack has had as a bind. The service or the target
+/// may have another name by now.
+fn check_adopted(
+    state: &State,
+    steps: &Steps<'_>,
+    spec: &ServiceSpec,
+    mount: &Mount,
+) -> Result<(), Failure> {
+    let Some((volume, path)) = data_folder(mount) else { return Ok(()) };
+    if state.volumes().any(|known| known.name == volume) {
+        return Ok(());
+    }
+    let end: PathBuf = path.split('/').filter(|part| !matches!(*part, "." | ".." | "~")).collect();
+    let is_still_bound = |old: &Mount| {
+        let mut all = steps.services().into_iter().flat_map(|it| &it.spec.task.container.mounts);
+        all.any(|new| new.kind == old.kind)
+    };
+    for stored in state.services_of_stack(steps.name) {
+        for old in &stored.spec.task.container.mounts {
+            let MountKind::Bind { source, .. } = &old.kind else { continue };
+            let service = &stored.spec.name;
+            let is_replaced = (*service == spec.name && old.target == mount.target)
+                || (Path::new(source).ends_with(&end) && !is_still_bound(old));
+            if !is_replaced {
+                continue;
+            }
+            let ran = state.tasks_by_service(stored.id).filter(|it| it.status.container.is_some());
+            let node = ran.max_by_key(|task| task.meta.created_at).and_then(|task| task.node_id);
+            let node = node.map_or("NODE".to_owned(), |id| state.node_name(id));
+            return Err(Failure::precondition(format!(
+                "service `{service}` has its data in `{source}` on its node, and the volume of \
+                 `{path}` would start empty: scale the service to 0, run `shoal volume adopt --node \
+                 {node} --from {source} {volume}`, deploy, and scale it up again; or keep the bind \
+                 with `x-paths: {{{path}: host}}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The name of the volume and the path of its folder, if the mount is that of a folder for data.
+fn data_folder(mount: &Mount) -> Option<(&str, &str)> {
+    let MountKind::Volume { name, labels, .. } = &mount.kind else { return None };
+    Some((name.as_str(), labels.get(PATH_LABEL)?.as_str()))
+}
+
+fn has_files_at(spec: &ContainerSpec, target: &str) -> bool {
+    let mut mounts = spec.image_mounts.iter();
+    mounts.any(|mount| mount.target == target && repository_of(&mount.image).is_some())
+}

@@ -1,0 +1,109 @@
+//! The names that the paths of a project have in the cluster. See docs/reference/project-files.md.
+//!
+//! A path is written as `.`, `./a/b`, `../a` or `~/a`. A folder for data becomes a volume. Files
+//! become an image of the stack, which tasks mount. Both names follow from the path, so the specs
+//! and volumes of a stack show which kind each of its paths has. The names must never change.
+
+use crate::hash::sha256;
+use crate::stack_images::REGISTRY;
+use serde::{Deserialize, Serialize};
+
+/// The label of a volume's mount, with the path of the folder that the volume stands for.
+pub const PATH_LABEL: &str = "shoal.project-path";
+
+/// Begins the key of a folder's volume.
+pub const VOLUME_KEY_PREFIX: &str = "dir-";
+
+/// The only entry at the top of an image of files: the file or the folder itself.
+pub const CONTENT: &str = "content";
+
+/// The architecture of an image of files, which every node accepts.
+pub const ANY_ARCHITECTURE: &str = "any";
+
+/// The most bytes that one path may have.
+pub const BYTES_MAX: u64 = 256 << 20;
+/// The most files and folders that one path may have.
+pub const ENTRIES_MAX: u64 = 200_000;
+
+/// Follows the name of the stack in the names of these images.
+const FOLDER: &str = "project.files/";
+/// The most characters of a path that a name shows.
+const SHOWN_CHARS_MAX: usize = 80;
+
+/// A node's copy of project files to which tasks have written.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrittenCopy {
+    /// The image that it was made from, as specs name it.
+    pub image: String,
+    /// One of the written files in a folder. `None`: the copy is that of a single file.
+    pub example: Option<String>,
+}
+
+/// The key that the volume of a folder has in its stack, such as `dir-db.data` for `./db/data`.
+pub fn volume_key(path: &str) -> String {
+    let is_plain = |rest: &&str| {
+        rest.len() <= SHOWN_CHARS_MAX
+            && rest.chars().all(|letter| letter.is_ascii_alphanumeric() || "/_-".contains(letter))
+    };
+    match path.strip_prefix("./").filter(is_plain) {
+        Some(rest) => format!("{VOLUME_KEY_PREFIX}{}", rest.replace('/', ".")),
+        None => format!("{VOLUME_KEY_PREFIX}{}", unique_words(path, path, 8)),
+    }
+}
+
+/// The repository of the images with the files at `path`.
+pub fn repository(stack: &str, path: &str) -> String {
+    format!("{REGISTRY}/{stack}/{FOLDER}{}", unique_words(path, path, 8))
+}
+
+/// The name of `image` without its tag and digest, if it is an image of project files.
+pub fn repository_of(image: &str) -> Option<&str> {
+    let (_stack, name) = image.strip_prefix(REGISTRY)?.strip_prefix('/')?.split_once('/')?;
+    image.split([':', '@']).next().filter(|_| name.starts_with(FOLDER))
+}
+
+/// The name of the local volume with a node's copy of the files in `image`. It has no `_`, so it is
+/// named after no stack, and no deployer can mount it by that name.
+pub fn copy_name(image: &str) -> String {
+    let repository = repository_of(image).unwrap_or_default();
+    let shown = repository.rsplit_once('-').map_or(repository, |(start, _hash)| start);
+    let shown = shown.trim_start_matches(REGISTRY).replace(FOLDER, "");
+    format!("files.{}", unique_words(&shown, image, 24))
+}
+
+/// The letters and digits of `shown` as words in lower case, and then a hash of `identity`.
+fn unique_words(shown: &str, identity: &str, digits: usize) -> String {
+    let shown = shown[..shown.floor_char_boundary(SHOWN_CHARS_MAX)].to_ascii_lowercase();
+    let hash = sha256(identity);
+    let words = shown.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let words = words.filter(|word| !word.is_empty()).chain([&hash.hex()[..digits]]);
+    Vec::from_iter(words).join("-")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reference::Reference;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn similar_paths_get_different_and_valid_names() {
+        let long = format!("./{}", "ä".repeat(300));
+        let paths = [".", "./a/b", "./a.b", "./a-b", "./A/b", "../a/b", "~/a/b", "./a b", &long];
+        assert_eq!(BTreeSet::from(paths.map(volume_key)).len(), paths.len());
+        let images = paths.map(|path| Reference::parse(&repository("my_shop", path)).unwrap());
+        let copies = BTreeSet::from(images.map(|image| copy_name(&image.familiar())));
+        assert_eq!(copies.len(), paths.len());
+        assert!(copies.iter().all(|name| name.starts_with("files.my-shop-")));
+    }
+
+    #[test]
+    fn the_names_are_frozen() {
+        assert_eq!(volume_key("./db/pg_data"), "dir-db.pg_data");
+        assert_eq!(volume_key("../Data"), "dir-data-45be8d19");
+        let name = "stack.invalid/shop/project.files/nginx-conf-11493a18";
+        assert_eq!(repository("shop", "./nginx.conf"), name);
+        assert_eq!(repository_of(&format!("{name}:1@sha256:ab")), Some(name));
+        assert_eq!(repository_of("stack.invalid/shop/web:1"), None);
+    }
+}
