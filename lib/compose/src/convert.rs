@@ -13,8 +13,8 @@ use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
 use crate::{
-    build, container, deploy, extensions, host_paths, lifecycle, networks, placement, read, routes,
-    together,
+    build, container, deploy, extensions, host_paths, lifecycle, networks, placement,
+    project_paths, read, routes, together,
 };
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
@@ -83,6 +83,7 @@ fn stack(
         wire::Dialect::Swarm => Dialect::Swarm,
         wire::Dialect::Compose => Dialect::Compose,
     };
+    top.take(extensions::PATHS);
     let written = top.entries("services");
     if let Some((_, node)) = written.get(SERVICES_MAX) {
         return Err(node.error(format!("a stack has at most {SERVICES_MAX} services")));
@@ -151,6 +152,7 @@ fn stack(
         secrets,
         services,
         disabled,
+        guessed_paths: project.guessed_paths(),
         warnings,
     })
 }
@@ -182,10 +184,12 @@ impl Context<'_> {
         let image = node.reported(self.image(key, node)).unwrap_or_default();
         let files = &self.project.files;
         let container = container::container(&mut fields, files);
+        let mut mounts = mounts::mounts(&mut fields, &self.volumes, files);
+        project_paths::replace(self.project, self.stack, &self.volumes, node, &mut mounts);
         let container = ContainerSpec {
             image: image.clone(),
             labels: self.stack.labelled(container.labels),
-            mounts: mounts::mounts(&mut fields, &self.volumes, files),
+            mounts,
             secrets: mounts::references(fields.items("secrets"), SecretKind::Secret, &self.secrets),
             configs: mounts::references(fields.items("configs"), SecretKind::Config, &self.configs),
             ..container

@@ -6,8 +6,9 @@
 
 use crate::node::Node;
 
-/// The only key of Shoal's at the top of a file.
+/// The keys of Shoal's at the top of a file.
 pub(crate) const DIALECT: &str = "x-dialect";
+pub(crate) const PATHS: &str = "x-paths";
 
 /// The keys that begin with `x-` and are Shoal's, by the kind of object that has them.
 const EXTENSIONS: [(&str, &[&str]); 2] = [
@@ -141,8 +142,8 @@ pub(crate) fn check_open_mappings(service: &Node) {
 
 /// Where the key belongs, if it is one of Shoal's or nearly so.
 fn misplaced(key: &str) -> Option<String> {
-    if is_close(key, DIALECT) {
-        return Some(format!("write `{DIALECT}` at the top level of the file"));
+    if let Some(own) = [DIALECT, PATHS].into_iter().find(|own| is_close(key, own)) {
+        return Some(format!("write `{own}` at the top level of the file"));
     }
     let mut all =
         EXTENSIONS.iter().flat_map(|(owner, keys)| keys.iter().map(move |own| (*owner, *own)));

@@ -31,7 +31,9 @@ mod mounts;
 mod networks;
 mod node;
 mod outline;
+mod path_names;
 mod placement;
+mod project_paths;
 mod read;
 mod report;
 mod routes;
@@ -52,10 +54,13 @@ pub use convert::convert;
 pub use error::Error;
 pub use load::{Input, PROJECT_NAME, Project, load, variables};
 pub use node::FILE_BYTES_MAX;
+pub use path_names::PathSource;
+pub use project_paths::{BoundPath, PathKind};
 pub use stack::{
     Build, Condition, Dependency, LABEL_IMAGE, LABEL_STACK, Network, Pull, Secret, Service, Stack,
 };
 pub use standalone::standalone;
+pub use together::spreads_itself;
 
 use shoal_wire::v1::stack::StackBasis;
 use std::path::Path;

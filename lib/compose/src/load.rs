@@ -3,6 +3,7 @@
 use crate::error::{Error, Result};
 use crate::fields::{Fields, each};
 use crate::node::{Body, Entries, Files, Node, SourceFile, Variables, joined, unreadable};
+use crate::path_names::PathSource;
 use crate::report::{Report, suggestion};
 use crate::variables::Interpolation;
 use crate::{merge, read, short, yaml};
@@ -46,6 +47,8 @@ pub struct Project<'a> {
     pub(crate) report: Rc<Report>,
     /// The path of the first Compose file.
     pub(crate) first_file: PathBuf,
+    /// What the relative paths of binds become, by their names.
+    pub(crate) settled: BTreeMap<String, PathSource>,
     env_paths: BTreeSet<PathBuf>,
 }
 
@@ -125,7 +128,15 @@ fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
     }
     let first_file = files.first().map(|first| first.path.clone()).unwrap_or_default();
     let Loader { fill, env_paths, .. } = loader;
-    Ok(Project { root, disabled, files: fill.files, report, first_file, env_paths })
+    Ok(Project {
+        root,
+        disabled,
+        files: fill.files,
+        report,
+        first_file,
+        settled: BTreeMap::new(),
+        env_paths,
+    })
 }
 
 /// A file, and the node that names it unless the command line does.

@@ -28,7 +28,7 @@ pub(crate) struct DeclaredVolume {
     /// Its name in the cluster.
     pub(crate) name: String,
     /// The options of its mounts.
-    options: VolumeOptions,
+    pub(crate) options: VolumeOptions,
     pub(crate) policy: VolumePolicy,
 }
 

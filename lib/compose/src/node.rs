@@ -48,6 +48,17 @@ pub(crate) struct Node {
     pub(crate) body: Body,
     /// Whether the file gives it an anchor, so that it may be used elsewhere.
     pub(crate) is_anchored: bool,
+    /// For the source of a bind, where it began as the user wrote it.
+    pub(crate) path_start: PathStart,
+}
+
+/// Where a path begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PathStart {
+    Root,
+    /// The folder of its file.
+    Folder,
+    Home,
 }
 
 /// How a value affects the one that it is merged onto.
@@ -74,7 +85,15 @@ impl Node {
     /// The place of a whole file.
     pub(crate) fn top(source: SourceFile) -> Self {
         let source = source.into();
-        Self { source, line: 1, key: "".into(), tag: None, body: Body::Null, is_anchored: false }
+        Self {
+            source,
+            line: 1,
+            key: "".into(),
+            tag: None,
+            body: Body::Null,
+            is_anchored: false,
+            path_start: PathStart::Root,
+        }
     }
 
     /// A node with another value, and with this node's file, line and key.
@@ -86,6 +105,7 @@ impl Node {
             tag: None,
             body,
             is_anchored: false,
+            path_start: PathStart::Root,
         }
     }
 

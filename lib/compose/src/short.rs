@@ -6,6 +6,7 @@ use crate::error::Result;
 use crate::fields::each;
 use crate::host_paths;
 use crate::node::{Body, Entries, Node};
+use crate::path_names;
 use crate::report::suggestion;
 use shoal_model::host_path::is_of_system;
 
@@ -190,5 +191,5 @@ fn volume(node: &mut Node) -> Result<()> {
         node.body = long.body;
     }
     let is_bind = node.text_at("type") == Some("bind");
-    node.get_mut("source").filter(|_| is_bind).map_or(Ok(()), absolute)
+    node.get_mut("source").filter(|it| is_bind && !is_open(it)).map_or(Ok(()), path_names::resolve)
 }

@@ -27,6 +27,8 @@ pub struct Stack {
     pub services: Vec<Service>,
     /// The names of the services that no chosen profile enables.
     pub disabled: Vec<String>,
+    /// The paths that are mounted as project files although `x-paths` does not say so.
+    pub guessed_paths: Vec<String>,
     /// The warnings about the files, each beginning with `FILE:LINE`.
     pub warnings: Vec<String>,
 }

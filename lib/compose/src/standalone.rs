@@ -16,8 +16,8 @@ const FILE_NAME: &str = "compose.yaml";
 /// A secret or config without `content` has no data in its spec.
 ///
 /// # Errors
-/// As [`convert`]. A relative path is one, and so is any other file that the result would depend
-/// on.
+/// As [`convert`]. A relative path that is new to the stack is one, and so is any other file that
+/// the result would depend on.
 pub fn standalone(text: &str, name: &str, basis: &StackBasis) -> Result<(Stack, String)> {
     let read = |path: &Path| match path.to_str() {
         Some(FILE_NAME) => Ok(text.as_bytes().to_vec()),
@@ -25,7 +25,7 @@ pub fn standalone(text: &str, name: &str, basis: &StackBasis) -> Result<(Stack, 
         _ => Err(io::Error::other("no other file is read here: use `shoal stack deploy`")),
     };
     let files = [FILE_NAME.into()];
-    let project = load(&Input {
+    let mut project = load(&Input {
         dir: PathBuf::new(),
         files: &files,
         env_files: &[],
@@ -35,6 +35,9 @@ pub fn standalone(text: &str, name: &str, basis: &StackBasis) -> Result<(Stack, 
         read: &read,
         check_link: &|_, _| Ok(()),
     })?;
+    if project.travels(basis) {
+        project.settle_as_before(name, basis);
+    }
     Ok((convert(&project, name, basis, true)?, project.to_yaml_without_secrets()))
 }
 
@@ -47,7 +50,7 @@ mod tests {
         for (service, problem) in [
             ("volumes: ['./data:/data']", "`./data` is relative"),
             ("volumes: ['../../data:/data']", "is relative"),
-            ("volumes: ['~/data:/data']", "needs the variable HOME"),
+            ("volumes: ['~/data:/data']", "`~/data` is relative"),
             ("env_file: /etc/passwd", "no other file is read here"),
             ("env_file: [{path: /etc/passwd, required: false}]", "no other file is read here"),
             ("extends: {file: /etc/passwd, service: b}", "no other file is read here"),
@@ -60,6 +63,30 @@ mod tests {
                 "{message}"
             );
         }
+    }
+
+    #[test]
+    fn an_edit_keeps_the_files_and_the_data_of_the_project() {
+        let text = "x-paths: {./new: data}\n\
+                    services:\n  a:\n    image: x\n    volumes: ['./www/:/www:ro']\n  \
+                    b:\n    image: x\n    volumes: ['./www/up:/up', './new:/new']\n";
+        let image = format!("{}:1", shoal_model::project_files::repository("s", "./www"));
+        let mut basis = StackBasis::of_new_stack();
+        basis.path_sources = vec![image.clone(), "s_dir-www.up".to_owned()];
+        let (stack, file) = standalone(text, "s", &basis).unwrap();
+        assert_eq!(file, text);
+        assert_eq!(stack.guessed_paths, ["./www"]);
+        let specs = stack.services.iter().map(|it| &it.spec.task_template.container_spec);
+        let mounts = specs.flat_map(|spec| &spec.mounts);
+        assert_eq!(
+            Vec::from_iter(mounts.map(|it| (&*it.source, &*it.target, it.read_only))),
+            [
+                (&*image, "/www", true),
+                ("s_dir-www.up", "/www/up", true),
+                ("s_dir-www.up", "/up", false),
+                ("s_dir-new", "/new", false),
+            ]
+        );
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! result is used only if it reads as the same tree again. So a mistake in the layout loses
 //! comments, and never changes a value.
 
-use crate::extensions::{DIALECT, is_users_own};
+use crate::extensions::{DIALECT, PATHS, is_users_own};
 use crate::load::{Project, imply_jobs};
 use crate::node::{Body, Files, Node, SourceFile};
 use crate::outline::is_remark;
@@ -30,6 +30,7 @@ impl Project<'_> {
     pub fn to_yaml_without_secrets(&self) -> String {
         let secrets = SecretData::of(&self.root, &self.files);
         let mut resolved = self.root.clone();
+        self.name_settled(&mut resolved);
         drop_own_keys(&mut resolved);
         drop_secrets(&mut resolved, &secrets);
         let is_faithful = |text: &String| {
@@ -65,7 +66,7 @@ impl Project<'_> {
 }
 
 /// What a text of one document means by itself. Variables stay as they are, and a relative path is
-/// [`Body::Wrong`].
+/// [`Body::Wrong`], unless it is a bind's.
 fn read(text: &str, name: &str) -> Option<Node> {
     let source = SourceFile {
         name: name.to_owned(),
@@ -95,7 +96,7 @@ fn unescape(node: &mut Node) {
 /// they are used.
 fn drop_own_keys(root: &mut Node) {
     if let Body::Map(top) = &mut root.body {
-        top.retain(|key, _| key == DIALECT || !key.starts_with("x-"));
+        top.retain(|key, _| key == DIALECT || key == PATHS || !key.starts_with("x-"));
     }
 }
 

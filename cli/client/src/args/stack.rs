@@ -225,6 +225,9 @@ pub(crate) struct DeployArgs {
     /// Send registry credentials to the nodes
     #[arg(long)]
     pub(crate) with_registry_auth: bool,
+    /// Send the bound files at or below this path, although it is outside of the project
+    #[arg(long, value_name = "PATH")]
+    pub(crate) allow_read: Vec<PathBuf>,
     /// Rebuild images even if they already exist
     #[arg(long)]
     pub(crate) build: bool,

@@ -32,13 +32,16 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<Stri
     let options =
         DeployOptions { canary: args.canary, expires_after_ms, ..watch::options(&args.wait)? };
     let is_chosen_here = name.is_none() || args.files.compose_file.is_empty();
-    let mut loaded = files::stack(client, &args.files, name).await?;
+    let mut loaded = files::stack(client, args, name).await?;
     let name = loaded.stack.name.clone();
     if is_chosen_here && !args.wait.quiet {
         eprintln!("Stack {name}, from {}", loaded.names.join(" and "));
     }
     if options.plan {
         print(&rights::of_stack(&loaded))?;
+        print(&loaded.paths.text(true))?;
+    } else if !args.wait.quiet {
+        eprint!("{}", loaded.paths.text(false));
     }
     check_prune(&loaded.stack, &options)?;
     writers::confirm(&mut loaded.stack)?;
@@ -137,7 +140,7 @@ impl Draft<'_> {
     async fn build(&self, client: &Client, due: &[DueBuild]) -> Result<DeployRequest> {
         let args = self.args;
         let options = self.options.clone();
-        // A plan runs nothing that a stranger's repository can configure, and so no `git` either.
+        // A plan runs nothing that a stranger's repository can configure, and so no `git status`.
         let (release, build_log) = if options.plan {
             print(&builds::plan(due))?;
             builds::warn_of_missing_images(client, due).await;
@@ -147,6 +150,9 @@ impl Draft<'_> {
             (release, builds::run(client, args, due, &self.present).await?)
         };
         let mut stack = self.loaded.stack.clone();
+        if !options.plan {
+            self.loaded.paths.send(client, &mut stack).await?;
+        }
         let built = images::Built {
             images: builds::images(due),
             platforms: builds::platforms(due),
@@ -257,6 +263,7 @@ pub(super) fn request(stack: Stack, with_registry_auth: bool) -> Result<DeployRe
     };
     let mut request =
         DeployRequest { disabled: stack.disabled, dialect, ..DeployRequest::default() };
+    request.guessed_paths = stack.guessed_paths;
     for it in stack.networks {
         request.networks.push(StackNetwork { name: it.name, place: it.place, spec: it.spec });
     }

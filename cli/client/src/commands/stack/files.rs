@@ -2,7 +2,8 @@
 
 use super::discovery;
 use super::objects::{check_name, warn};
-use crate::args::stack::{ConfigArgs, FileFlags};
+use super::project::Paths;
+use crate::args::stack::{ConfigArgs, DeployArgs, FileFlags};
 use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
@@ -31,20 +32,23 @@ pub(super) struct Loaded {
     pub(super) foreign_files: BTreeSet<PathBuf>,
     /// The files of the secrets, and the env files.
     pub(super) private_files: BTreeSet<PathBuf>,
+    /// What the relative paths of binds have become.
+    pub(super) paths: Paths,
 }
 
 /// Reads the files. Without `name`, the stack has the name that Compose would give the project.
 pub(super) async fn stack(
     client: &Client,
-    flags: &FileFlags,
+    args: &DeployArgs,
     name: Option<String>,
 ) -> Result<Loaded> {
+    let flags = &args.files;
     let reader = Reader::default();
     let read = |path: &Path| reader.read(path);
     let mut input = input(flags, &read)?;
     let files = choose_files(&mut input)?;
     let mut input = Input { files: &files, ..input };
-    let (project, name) = load_named(&mut input, name)?;
+    let (mut project, name) = load_named(&mut input, name)?;
     if name.is_empty() {
         return Err(CliError::refused(
             "the name of the folder gives the stack no name: add `name:` to the file, or use --project-name",
@@ -52,11 +56,12 @@ pub(super) async fn stack(
     }
     check_name(&name)?;
     let basis = basis(client, &name).await?;
+    let first = input.dir.join(files.first().cloned().unwrap_or_default());
+    let folder = real(&first.with_file_name(""));
+    let paths = Paths::settle(&mut project, (&name, &basis), &folder, args)?;
     let stack = compose::convert(&project, &name, &basis, true);
     project.warnings().iter().for_each(warn);
     let stack = stack?;
-    let first = input.dir.join(files.first().cloned().unwrap_or_default());
-    let folder = real(&first.with_file_name(""));
     let named: Vec<_> = files.iter().chain(&flags.env_file).map(|path| real(path)).collect();
     let mut foreign_files: BTreeSet<_> =
         reader.known.borrow().keys().map(|path| real(path)).collect();
@@ -66,7 +71,7 @@ pub(super) async fn stack(
     let names = files.iter().map(shown).collect();
     let file = project.to_yaml_without_secrets();
     let private_files = project.private_files();
-    Ok(Loaded { stack, file, names, folder, foreign_files, private_files })
+    Ok(Loaded { stack, file, names, folder, foreign_files, private_files, paths })
 }
 
 /// What the cluster says about the stack, which need not exist.

@@ -18,6 +18,7 @@ mod images;
 mod objects;
 mod outcome;
 mod previews;
+mod project;
 mod readiness;
 mod release;
 mod remove;

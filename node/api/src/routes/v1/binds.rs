@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 /// The most nodes that one warning names.
 const NAMES_MAX: usize = 4;
 
-const WAY_OUT: &str = "A bind is a path on the server, not on the machine that you deploy from, also if the file writes it \
-    as `./data`. Use a named volume for data, a config for a file, and COPY in the Dockerfile for code. Or keep the service \
+const WAY_OUT: &str = "A bind is a path on the server, not on the machine that you deploy from. In the dialect `swarm` that is so even for \
+    `./data`. Use a named volume for data, a config for a file, and COPY in the Dockerfile for code. Or keep the service \
     on the node that has the path, with a constraint or with `x-dialect: compose`";
 
 /// One warning for each bind whose source a node lacks. A node that does not answer gives none.

@@ -1,0 +1,135 @@
+//! Whether a path of the project is files or data. Pure.
+
+use super::survey::Found;
+use shoal_compose::{PathKind, PathSource};
+
+/// All that is known about one path.
+#[derive(Clone, Copy)]
+pub(super) struct Facts<'a> {
+    pub(super) name: &'a str,
+    pub(super) found: &'a Found,
+    /// What `x-paths` says.
+    pub(super) stated: Option<PathKind>,
+    /// What the stack remembers.
+    pub(super) before: Option<&'a PathSource>,
+    pub(super) is_writable: bool,
+    /// A folder around it that is a volume already.
+    pub(super) outer_data: Option<&'a str>,
+    /// The data is about to be adopted from Docker's containers.
+    pub(super) is_moving_in: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum Choice {
+    Files,
+    Data,
+    /// It could be either, for this reason.
+    Ask(String),
+    /// It is sent if the user accepts this.
+    Confirm(String),
+    Refuse(String),
+}
+
+pub(super) fn choose(facts: &Facts<'_>) -> Choice {
+    let Facts { name, found, stated, before, .. } = *facts;
+    let refuse = |why: &str, kind: &str| {
+        Choice::Refuse(format!("{why}, or write `x-paths: {{{name}: {kind}}}`"))
+    };
+    let was_data = before.map(|source| *source == PathSource::Data);
+    match (stated.map(|kind| kind == PathKind::Data).or(was_data), found) {
+        (_, Found::Special) => refuse("it is no file and no folder: bind an absolute path", "host"),
+        (Some(true), Found::File { .. }) => Choice::Refuse(format!(
+            "it is a file here, but the stack has a folder for data: to send the file instead, \
+                 write `x-paths: {{{name}: files}}`"
+        )),
+        (Some(true), _) => Choice::Data,
+        (Some(false), Found::Nothing) => {
+            refuse("it is part of the release, but is missing here: put it back", "data")
+        }
+        (Some(false), _) if stated.is_some() => Choice::Files,
+        (_, Found::File { is_database: true }) => {
+            Choice::Confirm("it is a database of this machine, and would be sent".to_owned())
+        }
+        (Some(false), Found::Database(file)) => Choice::Confirm(format!(
+            "`{file}` in it belongs to a database of this machine, and would be sent"
+        )),
+        (Some(false), _) | (None, Found::File { .. }) => Choice::Files,
+        (None, _) => new_folder(facts),
+    }
+}
+
+fn new_folder(facts: &Facts<'_>) -> Choice {
+    let Facts { name, found, is_writable, outer_data, is_moving_in, .. } = *facts;
+    match (found, outer_data) {
+        (Found::Tracked, _) => Choice::Files,
+        (_, Some(outer)) => Choice::Refuse(format!(
+            "it would start without what the volume of `{outer}` has there: adopt that with \
+             `shoal volume adopt`, or write `x-paths: {{{name}: data}}`"
+        )),
+        (Found::Nothing | Found::Placeholders, _) if is_writable => Choice::Data,
+        (Found::Placeholders, _) => Choice::Files,
+        (Found::Nothing, _) => Choice::Refuse(format!(
+            "it does not exist, and no service could fill it: create it, or write \
+             `x-paths: {{{name}: data}}`"
+        )),
+        _ if is_moving_in && is_writable => Choice::Data,
+        (Found::Database(file), _) => {
+            Choice::Ask(format!("`{file}` in it belongs to a database of this machine"))
+        }
+        _ => Choice::Ask("it is not empty, and git does not track it".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(found: &Found, words: &str, expected: &str) {
+        let has = |word: &str| words.contains(word);
+        let files = has("was files").then(|| PathSource::Files(String::new()));
+        let before = files.or(has("was data").then_some(PathSource::Data));
+        let stated = has("says files").then_some(PathKind::Files);
+        let choice = choose(&Facts {
+            name: "./a/b",
+            found,
+            stated: stated.or(has("says data").then_some(PathKind::Data)),
+            before: before.as_ref(),
+            is_writable: !has("read-only"),
+            outer_data: has("in a volume").then_some("./a"),
+            is_moving_in: has("moving in"),
+        });
+        assert!(format!("{choice:?}").starts_with(expected), "{found:?}, {words}: {choice:?}");
+    }
+
+    #[test]
+    fn a_new_path_gets_its_kind_from_what_is_there() {
+        check(&Found::File { is_database: false }, "", "Files");
+        check(&Found::Tracked, "", "Files");
+        check(&Found::Nothing, "", "Data");
+        check(&Found::Placeholders, "", "Data");
+        check(&Found::Placeholders, "read-only", "Files");
+        check(&Found::Nothing, "read-only", "Refuse");
+        check(&Found::Nothing, "in a volume", "Refuse");
+        check(&Found::Untracked, "", "Ask");
+        check(&Found::Untracked, "moving in", "Data");
+    }
+
+    #[test]
+    fn only_the_file_changes_a_kind() {
+        check(&Found::Tracked, "was data", "Data");
+        check(&Found::File { is_database: false }, "was data", "Refuse");
+        check(&Found::Untracked, "was files", "Files");
+        check(&Found::Nothing, "was files", "Refuse");
+        check(&Found::Nothing, "was files, says data", "Data");
+        check(&Found::Untracked, "was data, says files", "Files");
+    }
+
+    #[test]
+    fn a_database_is_never_sent_unasked() {
+        let folder = Found::Database("PG_VERSION".to_owned());
+        check(&folder, "", "Ask");
+        check(&folder, "was files", "Confirm");
+        check(&Found::File { is_database: true }, "was files", "Confirm");
+        check(&folder, "says files", "Files");
+    }
+}

@@ -1,0 +1,276 @@
+//! The relative paths that a project binds. See docs/reference/project-files.md.
+//!
+//! `survey` looks at a path on this machine, `choice` decides what it becomes, and `parcel` packs
+//! and sends the files. Nothing leaves this machine before every path has been decided.
+
+mod choice;
+mod parcel;
+mod survey;
+
+use super::objects::warn;
+use crate::args::stack::DeployArgs;
+use crate::client::Client;
+use crate::commands::prune::confirm;
+use crate::error::{CliError, Result};
+use choice::{Choice, Facts};
+use futures_util::future;
+use parcel::Parcel;
+use shoal_compose::{BoundPath, PathKind, PathSource, Project, Stack};
+use shoal_model::error::escaped;
+use shoal_model::project_files::volume_key;
+use shoal_wire::v1::stack::{Dialect, StackBasis};
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
+use survey::{Found, Survey};
+
+/// What the paths of a project have become.
+#[derive(Clone, Default)]
+pub(super) struct Paths {
+    parcels: Vec<Parcel>,
+    /// The name and the bytes of each path that travels, by its image.
+    pub(super) sizes: BTreeMap<String, (String, u64)>,
+    /// A line for each path, and whether it is news for the stack.
+    lines: Vec<(String, bool)>,
+}
+
+impl Paths {
+    /// Decides what each path becomes, and tells `project`. `folder` is the project's real path.
+    pub(super) fn settle(
+        project: &mut Project<'_>,
+        (stack, basis): (&str, &StackBasis),
+        folder: &Path,
+        args: &DeployArgs,
+    ) -> Result<Self> {
+        let bound = project.bound_paths();
+        if !project.travels(basis) {
+            if let Some(BoundPath { name, local, place, .. }) = bound.last() {
+                warn(escaped(&format!(
+                    "{place}: in this stack a relative bind is a path on the server, so `{name}` \
+                     means `{}` there. With `x-dialect: compose` at the top of the file, files \
+                     travel with the release and folders for data become volumes",
+                    local.display()
+                )));
+            }
+            return Ok(Self::default());
+        }
+        let mut sorting = Sorting {
+            project,
+            stack,
+            basis,
+            folder,
+            args,
+            bound: &bound,
+            stated: project.stated_kinds(),
+            settled: BTreeMap::new(),
+            paths: Self::default(),
+        };
+        for name in sorting.stated.keys().filter(|name| !folder.join(name).exists()) {
+            if bound.iter().all(|path| path.name != *name) {
+                warn(escaped(&format!("`x-paths` names `{name}`, which no enabled service binds")));
+            }
+        }
+        let mut errors = Vec::new();
+        for path in &bound {
+            if let Err(error) = sorting.add(path) {
+                let why = error.text().unwrap_or_default();
+                errors.insert(0, escaped(&format!("{}: `{}`: {why}", path.place, path.name)));
+            }
+        }
+        if !errors.is_empty() {
+            return Err(CliError::Refused(errors.join("\n") + "\nNothing was changed."));
+        }
+        let Sorting { settled, paths, .. } = sorting;
+        project.settle(settled);
+        Ok(paths)
+    }
+
+    /// What each path becomes. Except in a plan, those that stay as they are have no line.
+    pub(super) fn text(&self, is_plan: bool) -> String {
+        let lines = self.lines.iter().rev().filter(|(_, is_news)| is_plan || *is_news);
+        lines.map(|(line, _)| escaped(line) + "\n").collect()
+    }
+
+    /// Sends the files that the manager lacks, and pins their mounts.
+    pub(super) async fn send(&self, client: &Client, stack: &mut Stack) -> Result<()> {
+        let mut pinned = BTreeMap::new();
+        for some in self.parcels.chunks(parcel::AT_ONCE_MAX) {
+            let sent = some.iter().map(|parcel| parcel.send(client, &stack.name));
+            let names = some.iter().map(|parcel| parcel.image.clone());
+            pinned.extend(names.zip(future::try_join_all(sent).await?));
+        }
+        for service in &mut stack.services {
+            for mount in &mut service.spec.task_template.container_spec.mounts {
+                if let Some(image) = pinned.get(&mount.source) {
+                    mount.source.clone_from(image);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Decides the paths one by one, the inner ones first.
+struct Sorting<'a, 'b> {
+    project: &'a Project<'b>,
+    stack: &'a str,
+    basis: &'a StackBasis,
+    folder: &'a Path,
+    args: &'a DeployArgs,
+    bound: &'a [BoundPath],
+    stated: BTreeMap<String, PathKind>,
+    settled: BTreeMap<String, PathSource>,
+    paths: Paths,
+}
+
+impl Sorting<'_, '_> {
+    fn add(&mut self, path: &BoundPath) -> Result<()> {
+        let name = &path.name;
+        let stated = self.stated.get(name).copied();
+        if stated == Some(PathKind::Host) {
+            let line = format!("path {name}: {} on the server", path.local.display());
+            self.paths.lines.push((line, false));
+            return Ok(());
+        }
+        let before = self.remembered(name);
+        let survey = Survey::of(path, &|inner| self.stays_here(path, inner))?;
+        let overlaps = |other: &&BoundPath| {
+            let is_around = path.local.starts_with(&other.local) && other.name != ".";
+            is_around || other.local.starts_with(&path.local)
+        };
+        let is_written = self.bound.iter().filter(overlaps).any(|other| other.is_writable);
+        let mut outer = name.match_indices('/').map(|(end, _)| &name[..end]);
+        let facts = Facts {
+            name,
+            found: &survey.found,
+            stated,
+            before: before.as_ref(),
+            is_writable: path.is_writable || (is_written && survey.found == Found::Nothing),
+            outer_data: outer.find(|outer| self.remembered(outer) == Some(PathSource::Data)),
+            is_moving_in: self.args.from_docker,
+        };
+        let is_data = match choice::choose(&facts) {
+            Choice::Files => false,
+            Choice::Data => true,
+            Choice::Ask(doubt) => ask_kind(name, &doubt)?,
+            Choice::Confirm(doubt) => {
+                let way_out = format!("move it away, or write `x-paths: {{{name}: files}}`");
+                agree(name, &doubt, &way_out).map(|()| false)?
+            }
+            Choice::Refuse(why) => return Err(CliError::Refused(why)),
+        };
+        if !is_data {
+            return self.add_files(path, &survey, before.as_ref());
+        }
+        let is_filled = !matches!(survey.found, Found::Nothing | Found::Placeholders);
+        let note = if is_filled { "; what this machine has in it is not sent" } else { "" };
+        let line =
+            format!("path {name}: data, in volume {}_{}{note}", self.stack, volume_key(name));
+        self.paths.lines.push((line, before != Some(PathSource::Data)));
+        self.settled.insert(name.clone(), PathSource::Data);
+        Ok(())
+    }
+
+    fn add_files(
+        &mut self,
+        path: &BoundPath,
+        survey: &Survey,
+        before: Option<&PathSource>,
+    ) -> Result<()> {
+        let name = &path.name;
+        // The files may be a stranger's, so nothing in them counts as the user's word for this.
+        let mut allowed = self.args.allow_read.iter().filter_map(|path| path.canonicalize().ok());
+        let real = &survey.real;
+        let is_empty = survey.found == Found::Placeholders && survey.entries.len() == 1;
+        if !is_empty && !real.starts_with(self.folder) && !allowed.any(|dir| real.starts_with(dir))
+        {
+            let real = real.display();
+            let doubt = format!("it is `{real}`, outside of the project, and would be sent");
+            agree(name, &doubt, &format!("allow that with `--allow-read {real}`"))?;
+        }
+        let goes_over = self.basis.dialect == Dialect::Swarm;
+        if goes_over && path.is_writable && !self.stated.contains_key(name) {
+            let doubt = "its services would get this machine's files in place of the server's, to \
+                         which they may have written";
+            agree(
+                name,
+                doubt,
+                &format!("write `x-paths: {{{name}: files}}`, or `data` or `host`"),
+            )?;
+        }
+        let parcel = Parcel::pack(self.stack, name, survey, before)?;
+        let source = PathSource::Files(parcel.image.clone());
+        let is_news = before != Some(&source);
+        let is_emptied = is_news && before.is_some() && survey.found == Found::Placeholders;
+        if is_emptied && !self.stated.contains_key(name) {
+            return Err(CliError::Refused(format!(
+                "the stack has files from it, but here it has none: fetch them, or write \
+                 `x-paths: {{{name}: files}}`"
+            )));
+        }
+        let state = match (before, is_news) {
+            (None, _) => "new",
+            (_, true) => "changed",
+            (_, false) => "unchanged",
+        };
+        let note = if path.is_writable { "; what a task writes stays on its node" } else { "" };
+        let amount = survey.amount();
+        let line = format!("path {name}: files of the release ({amount}), {state}{note}");
+        self.paths.lines.push((line, is_news));
+        self.paths.sizes.insert(parcel.image.clone(), (name.clone(), survey.bytes));
+        self.paths.parcels.push(parcel);
+        self.settled.insert(name.clone(), source);
+        Ok(())
+    }
+
+    /// Whether the folder at `inner` in `outer` is data or the server's, even if no enabled service
+    /// mounts it now.
+    fn stays_here(&self, outer: &BoundPath, inner: &Path) -> bool {
+        let local = outer.local.join(inner);
+        let bound = self.bound.iter().find(|other| other.local == local);
+        let name = bound
+            .map_or_else(|| format!("{}/{}", outer.name, inner.display()), |it| it.name.clone());
+        match (self.stated.get(&name), self.settled.get(&name)) {
+            (Some(kind), _) => *kind != PathKind::Files,
+            (None, Some(source)) => *source == PathSource::Data,
+            // A bound path that is not settled has an error of its own.
+            (None, None) => bound.is_some() || self.remembered(&name) == Some(PathSource::Data),
+        }
+    }
+
+    fn remembered(&self, name: &str) -> Option<PathSource> {
+        self.project.remembered(self.stack, self.basis, name)
+    }
+}
+
+/// Whether the user says that the folder is data.
+fn ask_kind(name: &str, doubt: &str) -> Result<bool> {
+    if has_terminal() {
+        eprintln!("`{name}`: {doubt}.");
+        eprint!("Enter `files` to send it with each release, or `data` for a new, empty volume: ");
+        let mut answer = String::new();
+        io::stdin().read_line(&mut answer).map_err(CliError::io("read from standard input"))?;
+        if let word @ ("files" | "data") = answer.trim() {
+            return Ok(word == "data");
+        }
+    }
+    Err(CliError::Refused(format!(
+        "{doubt}: write `x-paths: {{{name}: files}}` at the top of the file to send it with each \
+         release, or `x-paths: {{{name}: data}}` for a new, empty volume"
+    )))
+}
+
+/// Fails unless the user wants to go on.
+fn agree(name: &str, doubt: &str, way_out: &str) -> Result<()> {
+    if has_terminal() {
+        eprintln!("`{name}`: {doubt}.");
+        if confirm()? {
+            return Ok(());
+        }
+    }
+    Err(CliError::Refused(format!("{doubt}: {way_out}")))
+}
+
+fn has_terminal() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}

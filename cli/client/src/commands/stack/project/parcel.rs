@@ -1,0 +1,100 @@
+//! The files of one path on their way to the cluster.
+
+use super::survey::Survey;
+use crate::client::Client;
+use crate::error::{CliError, Result};
+use futures_util::{StreamExt as _, stream};
+use hyper::body::Bytes;
+use shoal_compose::PathSource;
+use shoal_model::hash::sha256;
+use shoal_model::project_files::{CONTENT, repository};
+use shoal_model::reference::Reference;
+use shoal_tree::local::Node;
+use shoal_tree::{Entry, Kind, TarWriter, TreeNode as _, join};
+use shoal_wire::v1::stack::{FilesQuery, UPLOAD_FILES};
+use std::io::{self, BufReader};
+
+/// The paths that are sent at a time.
+pub(super) const AT_ONCE_MAX: usize = 8;
+/// The digits of the archive's hash in the tag of its image.
+const TAG_DIGITS: usize = 20;
+const PIECE_BYTES: usize = 256 << 10;
+
+#[derive(Clone)]
+pub(super) struct Parcel {
+    /// The name of its image. It has a digest if the stack has these files already.
+    pub(super) image: String,
+    query: FilesQuery,
+    archive: Bytes,
+}
+
+impl Parcel {
+    /// Reads the files, so that a later change can't get in between the plan and the upload.
+    pub(super) fn pack(
+        stack: &str,
+        path: &str,
+        survey: &Survey,
+        before: Option<&PathSource>,
+    ) -> Result<Self> {
+        let archive = archive(survey).map_err(CliError::file("pack", &survey.real))?;
+        let tag = sha256(&archive).hex()[..TAG_DIGITS].to_owned();
+        let name = format!("{}:{tag}", repository(stack, path));
+        if Reference::parse(&name).is_err() {
+            return Err(CliError::Refused(format!(
+                "its files travel as an image, whose name can't have `{stack}` in it: name the stack \
+                 in lower case, with single `-` or `_` between its words"
+            )));
+        }
+        let image = match before {
+            Some(PathSource::Files(pinned)) if pinned.starts_with(&name) => pinned.clone(),
+            _ => name,
+        };
+        Ok(Self {
+            image,
+            query: FilesQuery { path: path.to_owned(), tag },
+            archive: archive.into(),
+        })
+    }
+
+    /// Sends the files unless the manager has them, and returns their image with its digest.
+    pub(super) async fn send(&self, client: &Client, stack: &str) -> Result<String> {
+        let is_pinned = self.image.contains('@');
+        if is_pinned && client.get(&["images", &self.image, "json"]).send().await.is_ok() {
+            return Ok(self.image.clone());
+        }
+        let pieces = self.archive.chunks(PIECE_BYTES);
+        let pieces: Vec<io::Result<Bytes>> =
+            pieces.map(|piece| Ok(self.archive.slice_ref(piece))).collect();
+        let call = client.v1(&UPLOAD_FILES, &[stack]).query(&self.query);
+        Ok(call.with(|call| call.archive(stream::iter(pieces).boxed())).send().await?.image)
+    }
+}
+
+/// It has only names, modes and content, so each checkout of a commit gives the same bytes.
+fn archive(survey: &Survey) -> io::Result<Vec<u8>> {
+    if let Some(err) = &survey.failure {
+        return Err(io::Error::new(err.kind(), err.to_string()));
+    }
+    let mut bytes = Vec::new();
+    let mut tar = TarWriter(&mut bytes);
+    Node::at(&survey.real)?.walk(&mut |path, node| {
+        if !survey.entries.contains(path) {
+            return Ok(false);
+        }
+        let (Entry { kind, mode, link, size, .. }, file) = node.entry(path)?;
+        // Only macOS gives a link a mode of its own.
+        let mode = if kind == Kind::Symlink { 0o777 } else { mode & 0o1777 };
+        let entry = Entry { link, size, ..Entry::new(join(CONTENT.as_bytes(), path), kind, mode) };
+        match file {
+            Some(mut file) => {
+                // The search for holes has moved the position.
+                io::Seek::rewind(&mut file)?;
+                tar.put(entry, &mut BufReader::new(file))?;
+            }
+            None => tar.put(entry, &mut io::empty())?,
+        }
+        Ok(true)
+    })?;
+    tar.finish()?;
+    Ok(bytes)
+}

@@ -1,0 +1,84 @@
+//! The names of the paths that a project binds, which are the same in every checkout: `.`, `./a/b`,
+//! `../a` or `~/a`.
+
+use crate::error::Result;
+use crate::node::{Body, Node, PathStart};
+use std::path::{Path, PathBuf};
+
+/// What a path becomes in the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PathSource {
+    /// Files of the release, in the image with this name.
+    Files(String),
+    /// A volume.
+    Data,
+}
+
+/// Makes the source of a bind absolute, and notes where it began. In a text that belongs to no
+/// folder, a relative one becomes its name.
+pub(crate) fn resolve(source: &mut Node) -> Result<()> {
+    let Some(text) = source.as_text() else { return Ok(()) };
+    let start = match text.split('/').next() {
+        Some("") | None => PathStart::Root,
+        Some("~") => PathStart::Home,
+        Some(_) => PathStart::Folder,
+    };
+    let is_name = source.is_standalone() && start != PathStart::Root;
+    let text = if is_name { normal(text) } else { source.path()?.display().to_string() };
+    (source.body, source.path_start) = (Body::Text(text), start);
+    Ok(())
+}
+
+/// The name of the path that `mount` binds in the project at `dir`, unless that is a server's path.
+pub(crate) fn of_mount(mount: &Node, dir: &Path) -> Option<String> {
+    let source = mount.get("source")?;
+    let text = source.as_text()?;
+    let path = match source.path_start {
+        PathStart::Root => return None,
+        _ if source.is_standalone() => return Some(text.to_owned()),
+        PathStart::Folder => relative(dir, text.as_ref()),
+        PathStart::Home => {
+            let home = source.source.variables.get("HOME")?;
+            Path::new("~").join(relative(home.as_ref(), text.as_ref()))
+        }
+    };
+    Some(normal(&path.to_string_lossy()))
+}
+
+/// The name for a relative path as a user has written it.
+pub(crate) fn normal(text: &str) -> String {
+    let mut parts = Vec::new();
+    for part in text.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        if part == ".." && parts.last().is_some_and(|last| !matches!(*last, ".." | "~")) {
+            parts.pop();
+        } else {
+            parts.push(part);
+        }
+    }
+    if !matches!(parts.first(), Some(&(".." | "~"))) {
+        parts.insert(0, ".");
+    }
+    parts.join("/")
+}
+
+fn relative(dir: &Path, path: &Path) -> PathBuf {
+    let shared = dir.iter().zip(path).take_while(|(own, other)| own == other).count();
+    let mut way: PathBuf = dir.iter().skip(shared).map(|_| "..").collect();
+    way.extend(path.iter().skip(shared));
+    way
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_ways_to_write_a_path_give_one_name() {
+        for (text, name) in
+            [("./", "."), ("a//b/", "./a/b"), ("./a/../../b", "../b"), ("~/./a", "~/a")]
+        {
+            assert_eq!(normal(text), name);
+        }
+        assert_eq!(relative("/a/b/c".as_ref(), "/a/d".as_ref()), Path::new("../../d"));
+    }
+}
