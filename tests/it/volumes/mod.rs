@@ -4,6 +4,7 @@ mod backup_making;
 mod backups;
 mod clock;
 mod groups;
+mod host_paths;
 mod power_cuts;
 mod restores;
 mod shared_storage;
