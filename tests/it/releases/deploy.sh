@@ -100,17 +100,15 @@ deploy
 has 'myshop_web is scaled to 0' cat "$said"
 is 'http://shop.test (answers 503)' tail -n 1 "$said"
 
-# Other files and another name, by `.env`. Only one of the nodes has the source of the bind.
-mkdir "$top/other"; cd "$top/other"
+# Other files and another name, by `.env`.
+in_project other
 printf 'COMPOSE_FILE=site.yml\nCOMPOSE_PROJECT_NAME=blog\n' >.env
 echo 'name: ignored
 services: {app: {image: busybox, volumes: ["./data:/data", "./media:/media", "./.env:/env"], x-cron: "@daily"}}' >site.yml
-mkdir media; inside worker1 sh -c "mount -t tmpfs none $PWD; touch $PWD/.env"
+mkdir media
 deploy --plan
-has "service \`blog_app\` binds \`$PWD/data\`, which does not exist on " cat "$said"
-has "binds \`$PWD/media\`, which does not exist on worker1," cat "$said"
-has 'a path on the server' cat "$said"
-is 2 grep -c 'does not exist' "$said"
+has 'path ./media: data, in volume blog_dir-media' cat "$said"
+has 'path ./.env: files of the release' cat "$said"
 has '`x-cron`: it has no effect' cat "$said"
 has 'service news_app: create' shoal deploy --plan -p news
 

@@ -1,6 +1,7 @@
 //! New versions of services and stacks: deployments, updates, canaries and rollbacks.
 
 mod deployments;
+mod project_files;
 mod release_table;
 mod rollbacks;
 mod rollouts;

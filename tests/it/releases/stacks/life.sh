@@ -5,6 +5,7 @@ printf 'FROM busybox\nCOPY word /\n' >app/Dockerfile
 echo built >app/word
 echo KEY=one >.env
 cat >compose.yaml <<'END'
+x-paths: {./out: host}
 x-quick: &quick {stop_signal: SIGKILL, volumes: ["./out:/out"]}
 services:
   db:
@@ -64,7 +65,7 @@ is 'shop_db shop_migrate shop_web' shoal stack services --format '{{.Name}}' sho
 
 echo x | shoal secret create other_key -
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-refused 'compose.yaml:20: `other_key` exists, but does not belong to stack `other`' shoal stack deploy -c compose.yaml other
+refused 'compose.yaml:21: `other_key` exists, but does not belong to stack `other`' shoal stack deploy -c compose.yaml other
 echo 'networks: {default: {internal: true}}' >extra.yaml
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 refused 'network `shop_default` exists and is not `internal`' deploy -c extra.yaml

@@ -104,6 +104,7 @@ repeated_jobs() {
 missed_restart() {
     mkdir out
     cat >compose.yaml <<'END'
+x-paths: {./out: host}
 x-quick: &quick {image: busybox, stop_signal: SIGKILL}
 services:
   migrate:
@@ -136,6 +137,7 @@ END
 planned_jobs() {
     mkdir out
     cat >compose.yaml <<'END'
+x-paths: {./out: host}
 x-job: &job
   image: busybox
   command: sh -c 'cat /run/secrets/key /page >>/out/$$NAME'

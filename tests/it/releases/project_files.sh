@@ -1,0 +1,123 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+# A project with relative binds, in a folder that no node can see. The argument names the scene.
+. "${0%/*}/../security/team/lib.sh"
+
+export GIT_CONFIG_GLOBAL=/dev/null
+idle='image: busybox, command: sleep 1000, stop_signal: SIGKILL'
+quick='update_config: {monitor: 100ms}'
+task_of() { docker service ps -qf desired-state=running "$1"; }
+run_in() { shoal svc exec "$1" sh -ec "$2"; }
+dan() { as dan shoal "$@"; }
+
+travelling() {
+    open_port
+    invite dan --role deployer --stack shop
+    invite eve --role viewer --stack shop
+    shoal stack allow shop --image busybox
+    in_project shop
+    mkdir -p site/uploads
+    touch site/uploads/.gitkeep
+    echo one >app.conf; chmod 400 app.conf
+    printf '#!/bin/sh\necho hello\n' >site/run; chmod 755 site/run
+    echo hush >../private; ln -s "$LAPTOP/private" site/link
+    cat >compose.yaml <<END
+services:
+  web: {$idle, user: "1000", volumes: ["./app.conf:/etc/app.conf"], deploy: {$quick, placement: {constraints: [node.labels.web==yes]}}}
+  cdn: {$idle, volumes: ["./site/:/www:ro"], deploy: {$quick, placement: {constraints: [node.role==manager]}}}
+  app: {$idle, user: "2000", volumes: ["./site/uploads:/up"], deploy: {$quick, placement: {constraints: [node.role==manager]}}}
+END
+    docker node update --label-add web=yes worker1
+    refused '`./site`: it is not empty, and git does not track it' dan deploy
+    git init -q; git add -A
+    has 'path ./site/uploads: data, in volume shop_dir-site.uploads' dan deploy --plan
+    lacks project.files docker image ls
+    dan deploy
+    is '400 one' run_in shop_web 'stat -c %a /etc/app.conf; cat /etc/app.conf'
+    run_in shop_app 'echo cat >/up/photo'
+    is 'hello cat' run_in shop_cdn '/www/run; cat /www/uploads/photo; test -L /www/link -a ! -e /www/link'
+    refused Read-only run_in shop_cdn 'touch /www/run'
+    lacks sha256 as eve docker service inspect -f '{{json .Spec.TaskTemplate.ContainerSpec.Mounts}}' shop_web
+    has '"./app.conf:/etc/app.conf"' shoal stack history --show 1 shop
+
+    # A colleague has other times, no git, and uploads of their own.
+    in_project other; cp -r ../shop .; cd shop || exit; rm -rf .git
+    echo dog >site/uploads/photo
+    has 'Nothing has changed' dan deploy
+    mv app.conf ../outside.conf
+    refused '`./app.conf`: it is part of the release, but is missing here' dan deploy
+    ln -s ../outside.conf app.conf
+    refused 'outside of the project' dan deploy
+    printf 'SQLite format 3\0' >site/notes
+    refused '`notes` in it belongs to a database of this machine' dan deploy --allow-read ..
+    rm site/notes
+
+    # A change replaces only the tasks that mount it, and a rollback undoes it.
+    local cdn; cdn=$(task_of shop_cdn)
+    echo two >../outside.conf
+    dan deploy --allow-read ..
+    is two run_in shop_web 'cat /etc/app.conf'
+    is "$cdn" task_of shop_cdn
+    has 'changed project files' shoal stack history shop
+    dan stack rollback shop
+    is one run_in shop_web 'cat /etc/app.conf'
+
+    # Docker's client keeps the mount, and another node gets the files.
+    update --label-add seen=yes shop_web
+    docker node update --label-add web=yes manager1
+    host kill worker1
+    docker node rm --force worker1
+    soon is one within shop_web cat /etc/app.conf
+
+    # Copies that nobody has written to go with their tasks.
+    has files.shop-site docker volume ls -q
+    shoal stack rm -d shop
+    soon is shop_dir-site.uploads docker volume ls -q
+}
+
+writing() {
+    local server=$PWD/old copy
+    in_project wiki
+    mkdir conf; echo one >conf/settings; echo one >motd
+    echo "services: {app: {$idle, volumes: ['./conf:/conf', './motd:/motd'], deploy: {$quick}}}" >compose.yaml
+    git init -q; git add -A
+    shoal deploy
+    run_in wiki_app 'echo row >/conf/pages; echo edited >/motd'
+    soon has 'has written to files of its project' shoal svc explain wiki_app
+
+    echo two >motd
+    has 'has written `/motd`. New tasks start without that; it is set aside' shoal deploy
+    is 'two row' run_in wiki_app 'cat /motd /conf/pages'
+    echo two >conf/settings
+    refused 'has written `/conf/pages`, which the new files of `./conf` lack' shoal deploy
+
+    # The way out that the refusal names.
+    # shellcheck disable=SC2154 # The last check has set it.
+    copy=$(grep -o 'files\.wiki-conf-[0-9a-f]*' <<<"$got")
+    shoal svc scale wiki_app=0
+    shoal volume adopt --node manager1 --from "$copy" wiki_dir-conf
+    echo 'x-paths: {./conf: data}' >>compose.yaml
+    shoal deploy
+    shoal svc scale wiki_app=1
+    is 'one row' run_in wiki_app 'cat /conf/settings /conf/pages'
+    refused 'without the data in `wiki_dir-conf`' shoal stack rollback wiki
+    copy=$(docker volume ls -qf name=files.wiki-motd -f dangling=true)
+    is edited docker run --rm -v "$copy:/kept" busybox cat /kept/content
+
+    # A stack in Swarm's dialect keeps its bind until the data is adopted.
+    mkdir -p "$server/db"; cd "$server" || exit
+    echo "services: {db: {$idle, volumes: ['./db:/db'], deploy: {$quick}}}" >compose.yaml
+    echo 'x-dialect: swarm' >compose.override.yaml
+    has 'a relative bind is a path on the server' shoal deploy
+    run_in old_db 'echo row >/db/rows'
+    in_project old; cp "$server/compose.yaml" .
+    echo 'x-dialect: compose' >>compose.yaml
+    refused "shoal volume adopt --node manager1 --from $server/db old_dir-db" shoal deploy
+    shoal svc scale old_db=0
+    shoal volume adopt --node manager1 --from "$server/db" old_dir-db
+    shoal deploy
+    shoal svc scale old_db=1
+    is row run_in old_db 'cat /db/rows'
+}
+
+"$1"
