@@ -361,6 +361,7 @@ impl Redact for ContainerSpec {
             read_only: self.read_only,
             privileged: self.privileged,
             cloud_metadata: self.cloud_metadata,
+            exposed_ports: self.exposed_ports,
             cap_add: self.cap_add,
             cap_drop: self.cap_drop,
             mounts: self.mounts.redacted(),

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use crate::protocol::Protocol;
+
 /// A service as the user declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ServiceSpec {
@@ -249,6 +251,9 @@ pub struct ContainerSpec {
     /// [closes it](crate::cluster::CloudMetadata).
     #[serde(default, with = "crate::codec::Setting::<9, 103>")]
     pub cloud_metadata: bool,
+    /// The ports that the container declares, beside those of its image.
+    #[serde(default, with = "crate::codec::Setting::<10, 160>")]
+    pub exposed_ports: Vec<crate::exposed::ExposedPorts>,
 }
 
 /// A process limit, see setrlimit(2).
@@ -486,26 +491,6 @@ impl Default for UpdateConfig {
             order: UpdateOrder::StopFirst,
             states_stop_first: false,
             states_pause: false,
-        }
-    }
-}
-
-/// Transport protocol of a port.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-pub enum Protocol {
-    #[default]
-    Tcp,
-    Udp,
-}
-
-impl Protocol {
-    /// The word in Docker's API.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
         }
     }
 }

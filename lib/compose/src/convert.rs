@@ -52,8 +52,8 @@ const REFUSED: &[(&str, &str)] = &[
     ("provider", "there are no plugins: run the service from an image"),
 ];
 
-/// The keys of a service that are read elsewhere, or that don't concern a deployment: all ports are
-/// open within a network, and `attach` and `develop` are for `compose up` and `compose watch`.
+/// The keys of a service that are read elsewhere, or that don't concern a deployment: `attach` and
+/// `develop` are for `compose up` and `compose watch`.
 const NOT_READ_HERE: &str =
     "container_name links env_file label_file extends profiles expose attach develop";
 

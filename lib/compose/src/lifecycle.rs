@@ -2,6 +2,7 @@
 //! a task can't have: a fixed address, and the namespaces of another container.
 
 use crate::node::Node;
+use shoal_model::exposed::ExposedPorts;
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::settings::Lifecycle;
 use std::collections::BTreeMap;
@@ -10,10 +11,21 @@ use std::net::IpAddr;
 /// Adds the settings that the silence of `service` stands for.
 pub(crate) fn add(spec: &mut ServiceSpec, service: &Node) {
     spec.shoal.lifecycle = Lifecycle::Compose;
+    let exposed = service.get("expose").map(Node::children).unwrap_or_default();
+    spec.shoal.expose = exposed.into_iter().filter_map(exposed_ports).collect();
     spec.shoal.may_be_job = spec.task_template.restart_policy.is_none()
         && ["deploy", "scale", "x-routes", "x-autoscale"]
             .iter()
             .all(|key| service.get(key).is_none_or(Node::is_null));
+}
+
+/// An item of `expose`. Compose lets a malformed one pass too.
+fn exposed_ports(node: &Node) -> Option<String> {
+    let ports = node.as_text().and_then(ExposedPorts::parse);
+    if ports.is_none() {
+        node.disregard(&format!("expected {}", ExposedPorts::FORM));
+    }
+    ports.map(|ports| ports.to_string())
 }
 
 /// Refuses what would start, and then not work.

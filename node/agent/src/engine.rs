@@ -620,6 +620,8 @@ fn config(task: &Task, deadline: Option<u64>) -> Result<ContainerConfig, Runtime
             .map(|ns| i64::try_from(ns.div_ceil(NANOSECONDS_PER_SECOND)).unwrap_or(i64::MAX)),
         endpoints: task.endpoints.clone(),
         own_names: crate::own_names::of(task),
+        exposed_ports: crate::discovery::exposed_ports(task),
+        unlisted_network: crate::discovery::unlisted_network(task),
         host: host(task, spec)?,
         fencing: deadline.map(|deadline_boottime_ns| Fencing { deadline_boottime_ns }),
         ..ContainerConfig::default()

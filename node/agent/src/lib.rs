@@ -18,6 +18,7 @@
 //!   probe. See docs/reference/probes.md. If a replacement task has no probe, `listening` waits
 //!   until it opens a port. `route_ports` keeps a task out of rotation until the ports of its
 //!   routes take connections.
+//! * `discovery` decides which ports and addresses of a container Docker's API shows.
 //! * `own_names` and `anonymous_volumes` give a container the names and the volumes that it would
 //!   have under Compose. See docs/reference/lifecycle.md.
 //! * `netfeed` receives the node's network state, and passes it to the overlay through [`network`].
@@ -47,6 +48,7 @@ pub mod agent;
 mod anonymous_volumes;
 mod checks;
 mod clock;
+mod discovery;
 pub mod disk;
 pub mod engine;
 mod files;

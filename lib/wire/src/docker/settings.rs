@@ -89,6 +89,8 @@ objects! {
         devices: Vec<String>,
         /// The rules of binds, by the target of the mount.
         binds: BTreeMap<String, BindRule>,
+        /// The ports that the containers declare, each as `PORT[-PORT][/udp]`. They open nothing.
+        expose: Vec<String>,
         /// The size of /dev/shm; zero: the node's default.
         shm_size_bytes: i64,
         /// A task's weight when containers compete for a node's CPUs; zero: 1024.
@@ -200,6 +202,7 @@ impl ServiceSettings {
         to.plain("shoal.cloud-metadata", &mut self.cloud_metadata, Form::plain("true or false"))?;
         to.plain("shoal.secret-env", &mut self.secret_env, SECRET_VARIABLES)?;
         to.plain("shoal.devices", &mut self.devices, LIST)?;
+        to.plain("shoal.expose", &mut self.expose, LIST)?;
         to.plain("shoal.shm-size", &mut self.shm_size_bytes, BYTES)?;
         to.plain("shoal.cpu-shares", &mut self.cpu_shares, Form::plain("a weight up to 65535"))?;
         to.optional("shoal.follow-image", &mut self.follow_image_seconds, SECONDS)?;

@@ -6,7 +6,7 @@ const PREFIX: &str = "shoal.";
 /// The labels that stand for settings of a service, without the prefix.
 /// `shoal_wire::docker::settings` reads them.
 const SETTINGS: &str = "apart autoscale cloud-metadata cpu-shares devices down-limit drain-timeout \
-    follow-image judge liveness near on-partition overlap privileged promote-after readiness \
+    expose follow-image judge liveness near on-partition overlap privileged promote-after readiness \
     rebalance rebalance-after routes schedule secret-env shm-size sticky time-zone update-deadline";
 
 /// Names the setting that the label was probably meant to be.

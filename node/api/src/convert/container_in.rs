@@ -47,6 +47,7 @@ pub(crate) fn container_config(
         network_disabled: body.network_disabled,
         endpoints: Vec::new(),
         own_names: Vec::new(),
+        unlisted_network: None,
         kept_volumes: Default::default(),
         networks,
         off_default_bridge: false,

@@ -43,7 +43,9 @@ pub(crate) fn networks(
 ) -> BTreeMap<String, EndpointSettings> {
     let write = |end: &Endpoint| (end.network.clone(), endpoint(info, end, version));
     if !info.network.endpoints.is_empty() {
-        return info.network.endpoints.iter().map(write).collect();
+        let unlisted = info.config.unlisted_network.map(|id| id.to_string());
+        let all = info.network.endpoints.iter();
+        return all.filter(|end| unlisted.as_ref() != Some(&end.network_id)).map(write).collect();
     }
     let requests = info
         .config

@@ -6,6 +6,7 @@ use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::ServiceSpec;
 use shoal_model::automation::Autoscale;
+use shoal_model::exposed::ExposedPorts;
 use shoal_model::host_path::BindRule;
 use shoal_model::placement::{Affinity, AffinityKind};
 use shoal_model::probe::{Probe, ProbeKind};
@@ -53,6 +54,10 @@ pub(super) fn read(
     spec.task.container.cloud_metadata = settings.cloud_metadata;
     spec.task.container.devices = settings.devices;
     spec.task.binds = settings.binds.into_iter().map(read_bind_rule).collect();
+    for text in &settings.expose {
+        let wrong = || at.error("Expose", format!("`{text}`: expected {}", ExposedPorts::FORM));
+        spec.task.container.exposed_ports.push(ExposedPorts::parse(text).ok_or_else(wrong)?);
+    }
     let variables = settings.secret_env.into_iter();
     let variables = variables.map(|(variable, secret)| SecretRef::variable(variable, secret));
     spec.task.container.secrets.extend(variables);
@@ -90,6 +95,7 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         liveness: spec.task.liveness.clone().map(write_probe).unwrap_or_default(),
         privileged: container.privileged,
         cloud_metadata: container.cloud_metadata,
+        expose: container.exposed_ports.iter().map(ToString::to_string).collect(),
         devices: container.devices.clone(),
         binds: spec.task.binds.iter().map(write_bind_rule).collect(),
         secret_env: container

@@ -475,6 +475,9 @@ pub struct ContainerConfig {
     /// Further names for those addresses in its own /etc/hosts. No request of the API can set them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub own_names: Vec<(std::net::IpAddr, String)>,
+    /// The one of those networks that the API does not list. No request of the API can set it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unlisted_network: Option<shoal_model::NetworkId>,
     /// The networks that it names. [`Self::network_requests`] adds the one that its mode implies.
     pub networks: Vec<NetworkRequest>,
     /// Mode `bridge` implies nothing: the container has left that network, or it is among

@@ -124,6 +124,8 @@ impl Check<'_> {
             cloud_metadata,
             // Other containers can look it up, so it is checked with the networks.
             hostname: _,
+            // They open nothing, and an image can declare them too.
+            exposed_ports: _,
             // These act inside of the container, or take something from it.
             command: _,
             args: _,

@@ -1,0 +1,36 @@
+//! What a proxy such as Traefik learns about a task's container from Docker's API.
+//!
+//! Unless labels tell it more, such a proxy takes any of the container's addresses, and the lowest
+//! of its exposed ports. Files that were written for Compose rely on that.
+
+use shoal_engine::ContainerPort;
+use shoal_model::lifecycle::Lifecycle;
+use shoal_model::{NetworkId, Task};
+use std::collections::BTreeSet;
+
+/// A container lists each port of a range, so only the beginning of a wide one is shown.
+const EXPOSED_PORTS_MAX: usize = 1_024;
+
+/// The ports that the container declares beside those of its image.
+pub(crate) fn exposed_ports(task: &Task) -> BTreeSet<ContainerPort> {
+    let published = task.ports.iter().filter(|_| task.spec.lifecycle == Lifecycle::Compose);
+    let ranges = task.spec.container.exposed_ports.iter();
+    let declared = ranges.flat_map(|&it| (it.first..=it.last).map(move |port| (port, it.protocol)));
+    published
+        .map(|port| (port.target, port.protocol))
+        .chain(declared.take(EXPOSED_PORTS_MAX))
+        .filter(|(port, _)| *port != 0)
+        .map(|(port, protocol)| ContainerPort { port, protocol: protocol.into() })
+        .collect()
+}
+
+/// The ingress network, which is the only one that a task is in without naming it. No container
+/// can reach the task there.
+pub(crate) fn unlisted_network(task: &Task) -> Option<NetworkId> {
+    let named = &task.spec.networks;
+    if task.spec.lifecycle != Lifecycle::Compose || named.is_empty() {
+        return None;
+    }
+    let mut all = task.endpoints.iter().map(|endpoint| endpoint.network_id);
+    all.find(|id| named.iter().all(|network| network.network_id != *id))
+}
