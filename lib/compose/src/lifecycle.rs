@@ -1,5 +1,5 @@
-//! Makes the containers of a file live as under Compose, and refuses what depends on the things that
-//! a task can't have: a fixed address, and the namespaces of another container.
+//! Makes the containers of a file live as under Compose, and refuses what depends on things that
+//! a task can't have: a fixed address, hooks, and the namespaces of another container.
 
 use crate::node::Node;
 use shoal_model::exposed::ExposedPorts;
@@ -33,6 +33,7 @@ pub(crate) fn check(root: &Node, services: &[(&str, &Node)]) {
     let mut owners = BTreeMap::new();
     for &(key, service) in services {
         refuse_shared_namespaces(service);
+        refuse_hooks(service);
         owners.extend(fixed_addresses(service).into_iter().map(|address| (address, key)));
     }
     if owners.is_empty() {
@@ -64,6 +65,17 @@ fn refuse_shared_namespaces(service: &Node) {
                  one image, or remove this key and let them talk through a network or a volume"
             ));
         }
+    }
+}
+
+/// A hook prepares or saves what the program needs, so leaving it out is not safe.
+fn refuse_hooks(service: &Node) {
+    let hooks = ["pre_start", "post_start", "pre_stop"].map(|key| service.get(key));
+    for node in hooks.into_iter().flatten().filter(|node| !node.children().is_empty()) {
+        node.refuse(
+            "not supported: services run no hooks; run the command in the `entrypoint`, or in a \
+             job that this service depends on",
+        );
     }
 }
 

@@ -137,6 +137,7 @@ fn what_depends_on_a_fixed_address_or_on_a_sidecar_is_refused() {
         ("environment: ['URL=http://10.2.0.2:80/']", "`10.2.0.2` would lead nowhere"),
         ("command: 'ping fd00:0::2'", "`fd00::2` would lead nowhere"),
         ("pid: 'service:b'", "can't join a namespace of `b`"),
+        ("post_start: [{command: id}]", "not supported: services run no hooks"),
         ("dns: 10.2.0.20", "service s_a"),
     ] {
         let keys = format!("{fixed}, {keys}");
