@@ -99,7 +99,7 @@ fn stack(
         with_data,
         aliases: aliases::of_services(&written),
         networks: Section::of("network", top.entries("networks"), |key, node| {
-            networks::network(key, node, stack)
+            networks::network(key, node, stack, dialect)
         }),
         volumes: Section::of("volume", top.entries("volumes"), |key, node| {
             mounts::volume(key, node, stack)
@@ -108,7 +108,8 @@ fn stack(
         configs: Section::of("config", top.entries("configs"), declared),
     };
     top.done_at_top();
-    let usual = networks::network(networks::DEFAULT, &project.root.with(Body::Null), stack)?;
+    let usual =
+        networks::network(networks::DEFAULT, &project.root.with(Body::Null), stack, dialect)?;
     context.networks.add_unless_present(networks::DEFAULT, usual);
     let mut services = BTreeMap::new();
     let mut private = Vec::new();

@@ -7,6 +7,7 @@ use crate::read;
 use crate::report::suggestion;
 use crate::stack::{Namespace, Network};
 use shoal_model::spec::NodeNetwork;
+use shoal_model::stack::Dialect;
 use shoal_wire::docker::network::{Ipam, IpamConfig, NetworkCreate};
 use shoal_wire::docker::service::{PortConfig, Protocol, PublishMode};
 use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
@@ -66,7 +67,12 @@ pub(crate) fn identity<'a>(
     Ok((name.map_or_else(|| stack.scoped(key), str::to_owned), is_external))
 }
 
-pub(crate) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Network> {
+pub(crate) fn network(
+    key: &str,
+    node: &Node,
+    stack: Namespace<'_>,
+    dialect: Dialect,
+) -> Result<Network> {
     let mut fields = Fields::of(node)?;
     let (name, is_external) = identity(&mut fields, key, stack)?;
     if is_external {
@@ -75,7 +81,7 @@ pub(crate) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
         fields.done();
         return Ok(Network { name, place: node.place(), spec: None });
     }
-    let driver = fields.with("driver", driver).unwrap_or("overlay");
+    let driver = fields.with("driver", |node| driver(node, dialect)).unwrap_or("overlay");
     if driver == "overlay" {
         for (key, open) in BRIDGE_PROTECTIONS {
             let option = node.get("driver_opts").and_then(|options| options.get(key));
@@ -104,9 +110,11 @@ pub(crate) fn network(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Ne
     Ok(Network { name, place: node.place(), spec: Some(spec) })
 }
 
-fn driver(node: &Node) -> Result<&str> {
+fn driver(node: &Node, dialect: Dialect) -> Result<&str> {
     match node.text()? {
         "" => Ok("overlay"),
+        // Under Compose all members of a bridge reach each other, as they do in an overlay.
+        "bridge" if dialect == Dialect::Compose => Ok("overlay"),
         "bridge" => {
             node.warn(
                 "the network is an overlay, so that services on different nodes reach each other",
@@ -148,7 +156,7 @@ fn private_name(service: &str, stack: Namespace<'_>) -> String {
 pub(crate) fn private(key: &str, service: &Node, stack: Namespace<'_>) -> Option<Network> {
     let mode = service.get("network_mode").filter(|mode| mode.as_text() == Some("none"))?;
     let settings = mode.with_texts(&[("name", &private_name(key, stack)), ("internal", "true")]);
-    mode.reported(network(key, &settings, stack))
+    mode.reported(network(key, &settings, stack, Dialect::default()))
 }
 
 /// The `Networks` of the service `name`, in Docker's order. `aliases` has further names, each with

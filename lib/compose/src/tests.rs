@@ -155,6 +155,16 @@ fn what_works_as_its_author_meant_gets_no_warning() {
     }
 }
 
+#[test]
+fn only_the_dialect_compose_reads_expose_and_takes_a_bridge_without_a_warning() {
+    for (dialect, expected) in [("compose", [true, false]), ("swarm", [false, true])] {
+        let top = format!("x-dialect: {dialect}\nnetworks: {{default: {{driver: bridge}}}}");
+        let output = of_service("expose: [80, 53-54/udp]", &top);
+        let texts = [r#""Expose":["80/tcp","53-54/udp"]"#, "is an overlay"];
+        assert_eq!(texts.map(|text| output.contains(text)), expected, "{output}");
+    }
+}
+
 /// The result for a file with one service that has these keys, and with `top` above it.
 fn of_service(keys: &str, top: &str) -> String {
     let text = format!("{top}\nservices: {{a: {{image: x, {keys}}}}}");
