@@ -44,6 +44,15 @@ pub(crate) fn install_all() -> Result<Variables> {
     Ok(variables)
 }
 
+/// The path of Compose alone, for the tests that run it against a real dockerd.
+pub(crate) fn compose() -> Result<PathBuf> {
+    let [_, _, (package, version, program)] = EVERYDAY;
+    let [_, _, (_, module, command), ..] = PROGRAMS;
+    std::fs::create_dir_all(dir())?;
+    tools::from_conda_forge(package, version, program)
+        .map_or_else(|| build(&dir(), module, command), Ok)
+}
+
 fn dir() -> PathBuf {
     root().join("target/clients")
 }

@@ -313,6 +313,7 @@ fn witnesses_for_ci(mut further: Vec<PathBuf>) -> Result<Variables> {
     Ok(vec![
         ("PATH", tools::path_with(&further)?.into()),
         ("SHOAL_RESTIC", tools::restic()?),
+        ("SHOAL_REAL_COMPOSE", clients::compose()?),
         ("SHOAL_OIDC_PROVIDER", providers::oidc_provider()?),
     ])
 }

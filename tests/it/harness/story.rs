@@ -37,6 +37,7 @@ pub(crate) async fn play(test: &mut TestCluster, line: &str, variables: &[(&str,
         .env("HOSTS", first.dir.parent().unwrap())
         .env("NETNS", first.netns.parent().unwrap())
         .env("LAPTOP", laptop.path())
+        .env("CGROUPS", Path::new(&first.cgroup_parent).parent().unwrap())
         .envs(variables.iter().cloned())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -12,6 +12,11 @@ mod ci {
     }
 
     #[test]
+    fn root_containers_see_the_same_as_under_real_compose() {
+        with_cluster(1, 2, async |test| tell(test, "releases/like_compose", &[]).await);
+    }
+
+    #[test]
     fn root_a_stack_goes_back_as_a_whole_and_keeps_its_guards_and_secrets() {
         with_cluster(1, 0, async |test| tell(test, "releases/whole_stack going_back", &[]).await);
     }
