@@ -179,6 +179,10 @@ const CI_PACKAGES: &[(&str, &str)] = &[
 const LONG_PACKAGES: &[(&str, &str)] = &[
     ("docker-compose", "docker-compose"),
     ("php-cli", "php"),
+    ("php-fpm", "/usr/share/doc/php-fpm"),
+    ("php-mysql", "/usr/share/doc/php-mysql"),
+    ("mariadb-server-core", "mariadb-install-db"),
+    ("wordpress", "/usr/share/wordpress"),
     ("php-pgsql", "/usr/share/doc/php-pgsql"),
     ("prometheus", "prometheus"),
     ("prometheus-alertmanager", "prometheus-alertmanager"),
