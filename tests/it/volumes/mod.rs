@@ -3,6 +3,7 @@
 mod backup_making;
 mod backups;
 mod clock;
+mod from_docker;
 mod groups;
 mod host_paths;
 mod power_cuts;

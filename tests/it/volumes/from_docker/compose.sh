@@ -1,0 +1,98 @@
+# shellcheck shell=bash
+# A project of Compose runs on worker1. Its move fails once, is killed once, and then works.
+. "${0%/*}/../../harness/story.sh"
+. "${0%/*}/../../harness/dockerd.sh"
+
+theirs() { real worker1 docker "$@"; }
+their_db() { theirs inspect -f '{{.State.Running}} {{.HostConfig.RestartPolicy.Name}}' shop-db-1; }
+ours() { shoal svc exec shop_db "$@"; }
+# Begins a move, and returns while Docker's database is ending.
+begin_move() {
+    theirs exec shop-db-1 touch /hold
+    "$SHOAL" --host "$DOCKER_HOST" deploy --from-docker >"$LAPTOP/log" 2>&1 8>&- 9<&- &
+    soon theirs exec shop-db-1 test -e /ending || fail "$(cat "$LAPTOP/log")"
+}
+# The container may end before the command in it has answered.
+let_end() { theirs exec shop-db-1 rm /hold || true; }
+
+server=$PWD/shop
+start_dockerd worker1
+theirs tag busybox only-in-docker
+for node in manager1 worker1; do inside $node sh -ec "mount -t tmpfs none /srv; mkdir /srv/media; echo $node >/srv/media/node"; done
+in_project shop
+cp "${0%/*}/rows.sh" .
+cat >compose.yaml <<'END'
+services:
+  db:
+    image: only-in-docker
+    command: sh /rows.sh
+    restart: always
+    environment: [ENGINE]
+    networks: [edge]
+    volumes: [data:/data, ./uploads:/uploads, ./rows.sh:/rows.sh]
+  web:
+    image: only-in-docker
+    command: sleep 1000
+    stop_signal: SIGKILL
+    depends_on: [db]
+    volumes: [/srv/media:/media]
+networks: {edge: {external: true}}
+volumes: {data: {}}
+END
+cp -r . "$server"
+theirs network create edge
+ENGINE=docker real worker1 compose --project-directory "$server" up -d
+export ENGINE=shoal
+theirs exec shop-db-1 sh -c 'echo picture >/uploads/one'
+
+# Neither a plain deployment, nor a plan, nor a file that the leader refuses stops anything.
+refused 'Docker runs on its data' shoal deploy
+got_has shop_data; got_has shop_dir-uploads
+refused edge shoal deploy --from-docker
+shoal network create -d overlay edge
+has "worker1: copy $server/uploads" shoal deploy --from-docker --plan
+sed 's|only-in-docker|127.0.0.1:1/nowhere|' compose.yaml >wrong.yaml
+refused 'Docker runs no image' shoal deploy --from-docker -c wrong.yaml
+lacks last theirs logs shop-db-1
+
+# The deployment is refused after the data was copied.
+begin_move
+shoal network rm edge
+let_end
+if wait $!; then fail 'the move has worked without its network'; fi
+has 'Docker runs shop again' cat "$LAPTOP/log"
+is 'true always' their_db
+is '' shoal volume ls --cluster -q
+shoal network create -d overlay edge
+
+begin_move
+kill -KILL $!
+let_end
+has 'stack rm --back-to-docker shop' shoal deploy --from-docker
+is 'false no' their_db
+soon has shoal ours cat /data/rows
+stored=$(one_line "$(theirs logs shop-db-1)")
+is "$stored" ours grep -v shoal /data/rows
+is "$stored" cat "$HOSTS/worker1/docker/volumes/shop_data/_data/rows"
+is picture ours cat /uploads/one
+is worker1 shoal svc exec shop_web cat /media/node
+
+# From now on no repetition replaces the data, even without the stack.
+ours touch /data/newer
+has 'has moved in already' shoal deploy --from-docker
+shoal stack rm shop
+has 'keeps the data that it has in Shoal' shoal deploy --from-docker
+theirs rm shop-web-1
+refused 'was removed in Docker' shoal stack rm --back-to-docker shop
+ours test -e /data/newer
+
+# Without a container, the name is enough for the question. The user's word then gives an empty volume.
+in_project other
+echo '{services: {db: {image: busybox, command: sleep 1000, volumes: ["a:/a", "b:/b"], deploy: {placement: {constraints: [node.role==manager]}}}},
+    volumes: {a: {}, b: {}}}' >compose.yaml
+theirs run --rm --network none -v other_a:/a busybox touch /a/file
+on worker1 shoal run --rm -v other_b:/b busybox touch /b/file
+refused 'shoal volume adopt other_a --node worker1 --from' shoal deploy
+got_has 'shoal volume adopt other_b --node worker1`'
+shoal deploy --ignore-existing-data
+is '/a: /b:' shoal svc exec other_db ls /a /b

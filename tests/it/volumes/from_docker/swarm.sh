@@ -1,0 +1,71 @@
+# shellcheck shell=bash
+# A Swarm of both machines, with unusual data roots. Its stack moves in with a secret that only it has, and back.
+. "${0%/*}/../../harness/story.sh"
+. "${0%/*}/../../harness/dockerd.sh"
+
+swarm() { real manager1 docker "$@"; }
+their_task() { real worker1 docker exec "$(real worker1 containers shop_db)" "$@"; }
+mesh_port() { nsenter --net="$NETNS/worker1" ss -Huln | grep -o ':47[89][90]\b' | sort -u; }
+their_rows=$HOSTS/worker1/docker/volumes/shop_data/_data/rows
+
+start_dockerd manager1
+start_dockerd worker1
+address=$(docker info -f '{{.Swarm.NodeAddr}}')
+swarm swarm init --advertise-addr "$address"
+real worker1 docker swarm join --token "$(swarm swarm join-token -q worker)" "$address"
+printf 'hunter2' | swarm secret create password -
+swarm config create rows "${0%/*}/rows.sh"
+in_project shop
+# The host's network needs neither IPVS nor VXLAN in the kernel.
+cat >compose.yaml <<'END'
+version: "3.8"
+services:
+  db:
+    image: busybox
+    command: sh /rows
+    environment: [ENGINE]
+    networks: [host]
+    secrets: [password]
+    configs: [rows]
+    volumes: [data:/data, /cache]
+    deploy: {placement: {constraints: ["$PLACE"]}}
+  agent:
+    image: busybox
+    command: sh -c 'echo $$NODE >>/state/starts; exec sleep 1000'
+    environment: ["NODE={{.Node.Hostname}}"]
+    stop_signal: SIGKILL
+    networks: [host]
+    volumes: [state:/state]
+    deploy: {mode: global}
+networks: {host: {external: true}}
+secrets: {password: {external: true}}
+configs: {rows: {external: true}}
+volumes: {data: {}, state: {}}
+END
+ENGINE=docker PLACE=node.role==worker swarm stack deploy --resolve-image never -c compose.yaml shop
+export ENGINE=shoal PLACE=node.platform.os==linux
+soon their_task touch /cache/anonymous
+for node in manager1 worker1; do soon test -s "$HOSTS/$node/docker/volumes/shop_state/_data/starts"; done
+
+refused 'has no named volume' shoal stack deploy --from-docker -c compose.yaml shop
+sed -i 's|/cache|cache:/cache|; s|state: {}|&, cache: {}|' compose.yaml
+shoal stack deploy --from-docker -c compose.yaml shop
+is '' swarm service ls -q
+has last cat "$their_rows"
+is "$(one_line "$(cat "$their_rows")")" shoal svc exec shop_db grep -v shoal /data/rows
+is hunter2 shoal svc exec shop_db cat /run/secrets/password /cache/anonymous
+for node in manager1 worker1; do soon is "$node $node" on $node within shop_agent cat /state/starts; done
+soon is '' real worker1 docker ps -aqf label=com.docker.swarm.service.name
+ls "$HOSTS"/worker1/docker/volumes/*/_data/anonymous
+
+shoal stack rm --back-to-docker shop
+soon has docker their_task tail -1 /data/rows
+has 'node.id!=' swarm service inspect shop_db
+no_match shoal "$their_rows"
+
+# The node leaves the Swarm its port, also when it starts before Docker.
+is :4789 mesh_port
+host restart worker1
+soon is :4790 mesh_port
+host reboot worker1
+soon is :4790 mesh_port
