@@ -418,9 +418,8 @@ fn lost_writes(world: &World, state: &State) -> Vec<String> {
     let mut lost = Vec::new();
     for (id, register) in world.registers() {
         let service = state.service(id).filter(|one| !one.pending_delete);
-        let value = service.map(|one| &one.spec);
-        if !register.allows(value) {
-            lost.push(format!("service {id} is {value:?}, but the client knows {register:?}"));
+        if !register.allows(service.map(|one| &**one)) {
+            lost.push(format!("service {id} is {service:?}, but the client knows {register:?}"));
         }
     }
     lost

@@ -138,7 +138,6 @@ impl Client {
             Err(_) => return None,
         };
         let value = service.as_ref().filter(|one| !one.pending_delete);
-        let value = value.map(|one| &one.spec);
         let allowed = self.world.with_registers(|all| all.entry(id).or_default().read(value));
         if !allowed {
             let rule = format!("a read of service {id} found {value:?}, which can't be");

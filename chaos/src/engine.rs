@@ -218,12 +218,12 @@ impl FakeEngine {
         self.with_volumes(VolumeDisk::reboot);
     }
 
-    /// The program of the `choice`th running container fails.
-    pub fn fail_one(&self, choice: usize) {
+    /// The program of the `choice`th running container fails. Returns its service.
+    pub fn fail_one(&self, choice: usize) -> Option<ServiceId> {
         let running = self.select(Container::is_running);
-        if let Some(chosen) = running.get(choice % running.len().max(1)) {
-            self.end(*chosen, exit(1), "failed");
-        }
+        let chosen = *running.get(choice % running.len().max(1))?;
+        self.end(chosen, exit(1), "failed");
+        self.get(chosen, |one| one.service_id).ok()
     }
 
     /// The programs of this service have done their work.

@@ -67,7 +67,10 @@ impl Faults {
             13 => self.restart(node),
             _ => {
                 let choice = self.random.random_range(0..100);
-                self.world.machine(node).engine.fail_one(choice);
+                if let Some(service) = self.world.machine(node).engine.fail_one(choice) {
+                    self.world
+                        .with_registers(|all| all.get_mut(&service).map(crate::Register::crashed));
+                }
             }
         }
     }

@@ -4,7 +4,8 @@
 //! effect any more: after an acknowledged write only that one and the unknown ones after it are
 //! possible.
 
-use shoal_model::ServiceSpec;
+use shoal_model::history::Rollout;
+use shoal_model::{Service, ServiceSpec};
 
 /// The values that are possible, oldest first; `None`: the service does not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,11 +13,13 @@ pub struct Register {
     possible: Vec<Option<ServiceSpec>>,
     /// A removal was tried: it may still take effect, so that nothing else is written.
     leaving: bool,
+    /// A fault has made a program of the service fail.
+    has_crashed: bool,
 }
 
 impl Default for Register {
     fn default() -> Self {
-        Self { possible: vec![None], leaving: false }
+        Self { possible: vec![None], leaving: false, has_crashed: false }
     }
 }
 
@@ -36,6 +39,11 @@ impl Register {
         self.leaving = true;
     }
 
+    /// A fault has made a program of the service fail.
+    pub fn crashed(&mut self) {
+        self.has_crashed = true;
+    }
+
     /// Whether a removal was tried.
     pub fn is_leaving(&self) -> bool {
         self.leaving
@@ -52,7 +60,7 @@ impl Register {
     }
 
     /// A linearizable read found `value`. False: that was impossible.
-    pub fn read(&mut self, value: Option<&ServiceSpec>) -> bool {
+    pub fn read(&mut self, value: Option<&Service>) -> bool {
         let Some(place) = self.place(value) else {
             return false;
         };
@@ -61,31 +69,60 @@ impl Register {
     }
 
     /// Whether `value` may be found.
-    pub fn allows(&self, value: Option<&ServiceSpec>) -> bool {
+    pub fn allows(&self, value: Option<&Service>) -> bool {
         self.place(value).is_some()
     }
 
-    fn place(&self, value: Option<&ServiceSpec>) -> Option<usize> {
-        self.possible.iter().position(|one| one.as_ref() == value)
+    fn place(&self, value: Option<&Service>) -> Option<usize> {
+        let written = value.map(|service| self.rolled_back(service).unwrap_or(&service.spec));
+        self.possible.iter().position(|one| one.as_ref() == written)
+    }
+
+    /// The write that the leader has taken back. A service with a route does that when a new task
+    /// crashes (docs/reference/updates.md), and its history then shows the write as failed. No
+    /// fault of a node or of the network is a reason for it.
+    fn rolled_back<'a>(&self, service: &'a Service) -> Option<&'a ServiceSpec> {
+        let last = service.history.earlier.last()?;
+        let had_reason = self.has_crashed && !last.spec.routes.is_empty();
+        (had_reason && last.rollout == Rollout::Failed).then_some(&*last.spec)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_model::{ServiceId, Timestamp, testing};
 
     fn spec(name: &str) -> Option<ServiceSpec> {
-        Some(ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() })
+        Some(service(name).spec)
+    }
+
+    fn service(name: &str) -> Service {
+        let routes = vec![crate::specs::route("shop.test")];
+        let spec = ServiceSpec { name: name.to_owned(), routes, ..ServiceSpec::default() };
+        testing::service(ServiceId::from_bits(1), spec)
+    }
+
+    #[test]
+    fn only_a_crash_and_a_failed_version_excuse_a_write_that_is_gone() {
+        let mut register = Register::default();
+        register.acknowledged(spec("b"));
+        let mut rolled_back = service("b");
+        rolled_back.set_spec(service("a").spec, true, Timestamp::default());
+        assert!(!register.allows(Some(&rolled_back)));
+        register.crashed();
+        assert!(register.allows(Some(&rolled_back)));
+        assert!(!register.allows(Some(&service("a"))));
     }
 
     #[test]
     fn an_acknowledged_write_rules_out_what_was_before() {
         let mut register = Register::default();
         register.unknown(spec("a"));
-        assert!(register.allows(None) && register.allows(spec("a").as_ref()));
+        assert!(register.allows(None) && register.allows(Some(&service("a"))));
         register.acknowledged(spec("b"));
-        assert!(!register.allows(None) && !register.allows(spec("a").as_ref()));
-        assert!(register.allows(spec("b").as_ref()) && register.is_present());
+        assert!(!register.allows(None) && !register.allows(Some(&service("a"))));
+        assert!(register.allows(Some(&service("b"))) && register.is_present());
     }
 
     #[test]
@@ -93,8 +130,8 @@ mod tests {
         let mut register = Register::default();
         register.acknowledged(spec("a"));
         register.unknown(spec("b"));
-        assert!(register.read(spec("a").as_ref()));
-        assert!(register.read(spec("b").as_ref()));
-        assert!(!register.read(spec("a").as_ref()), "a read went back");
+        assert!(register.read(Some(&service("a"))));
+        assert!(register.read(Some(&service("b"))));
+        assert!(!register.read(Some(&service("a"))), "a read went back");
     }
 }

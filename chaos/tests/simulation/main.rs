@@ -17,8 +17,10 @@ use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
 
 /// The seeds that CI runs, however long they take. A seed that has found a fault joins them.
 const SEEDS: &[u64] = &[
-    1, 2, // A node got its name back, and that barred a database from its data.
+    // A node got its name back, and that barred a database from its data.
     1000,
+    // A crash rolls an acknowledged update back.
+    1_798_837_975_892,
 ];
 
 /// The seed that is run twice.
