@@ -19,6 +19,8 @@ use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
 const SEEDS: &[u64] = &[
     // A node got its name back, and that barred a database from its data.
     1000,
+    // A task was stopped without a drain, because its node had just come back.
+    1_798_837_975_890,
     // A crash rolls an acknowledged update back.
     1_798_837_975_892,
 ];

@@ -16,6 +16,7 @@ use shoal_model::level;
 use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::{AssignmentsMessage, ManagerMessage, NodeMessage};
+use shoal_model::spec::OnPartition;
 use shoal_model::{NodeId, SessionId, Task};
 use shoal_store::{State, role_now};
 use shoal_transport::{Peer, PeerIdentity, RpcReceiver, RpcSender, RpcStream, StreamError};
@@ -411,10 +412,14 @@ impl Active {
         }
         // While the store shows the node as down, the orchestrator may replace its fenced tasks at
         // any moment. The node must learn of every such decision before a lease lets it start them
-        // again.
+        // again. Its other tasks are back in rotation, so they drain as usual.
         let is_down = is_down(&state, self.node_id);
         if std::mem::replace(&mut self.was_down, is_down) && !is_down {
-            let messages = assignments::complete(&state, self.node_id, self.sequence, &|_| false);
+            let holds = |task: &Task| {
+                task.on_partition == OnPartition::Keep
+                    && self.term.gate.holds(&state, task, Instant::now())
+            };
+            let messages = assignments::complete(&state, self.node_id, self.sequence, &holds);
             self.send_assignments(messages).await?;
         }
         if let Some(sequence) = self.unanswered.take_confirmed(&*self.term.context.consensus)

@@ -411,6 +411,19 @@ async fn a_task_that_was_ready_a_moment_ago_is_held() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_task_drains_also_if_its_node_has_just_come_back() {
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    setup.until_lost(true).await;
+    setup.session = setup.fixture.connect_and_greet(NODE).await;
+    assert_eq!(told_first(&mut setup.session).await, TaskState::Running);
+    setup.until_lost(false).await;
+    setup.want(TaskState::Shutdown).await;
+    // The first heartbeat after the return brings all assignments once more.
+    assert_eq!(setup.told_within(SOON).await, Some(TaskState::Running));
+    assert_eq!(setup.told_within(LONG).await, Some(TaskState::Shutdown));
+}
+
+#[tokio::test(start_paused = true)]
 async fn nothing_on_a_lost_node_is_held() {
     let setup = Setup::new(EndpointMode::Vip).await;
     setup.want(TaskState::Shutdown).await;
