@@ -9,7 +9,9 @@ pub(super) struct TieFilter<'a>(pub(super) Option<&'a Tie>);
 
 impl Filter for TieFilter<'_> {
     fn kind(&self) -> RefusalKind {
-        RefusalKind::Affinity
+        // Once a group has its node, it stays there as data does.
+        let has_node = self.0.is_some_and(|tie| !tie.nodes.is_empty());
+        if has_node { RefusalKind::Volume } else { RefusalKind::Affinity }
     }
 
     fn admits(&self, candidate: Candidate<'_>) -> bool {

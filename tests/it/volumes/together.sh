@@ -9,21 +9,23 @@ deploy() { shoal deploy --resolve-image never "$@" </dev/null; }
 running() { sorted docker stack ps -f desired-state=running --format "{{.$2}}" "$1"; }
 
 uploads() {
+    for node in manager1 worker1; do inside $node mount -t tmpfs none /srv; done
     in_project shop
     cat >compose.yaml <<END
 services:
   web: {$idle, volumes: ["files:/files"], deploy: {replicas: 2}}
   db: {$idle, volumes: ["rows:/rows"]}
+  scan: {$idle, volumes: ["/srv/scans:/scans"]}
   export:
-    {$idle, volumes: ["files:/files", "rows:/rows:ro"], depends_on: [web, db],
+    {$idle, volumes: ["files:/files", "rows:/rows:ro", "/srv/scans:/scans:ro"], depends_on: [web, db, scan],
      deploy: {placement: {constraints: [node.role == worker]}}}
 volumes: {files: {}, rows: {}}
 END
     refused '`x-one-writer: false`' deploy
     is '' docker service ls -q
     lacks WARNING script -qec "$SHOAL --host $DOCKER_HOST deploy --resolve-image never" /dev/null <<<y
-    is 'worker1 worker1 worker1 worker1' running shop Node
-    has '`shop_db`, `shop_export` and `shop_web` run on one node, because they share volume `shop_files` and' deploy --plan
+    is 'worker1 worker1 worker1 worker1 worker1' running shop Node
+    has '`shop_db`, `shop_export`, `shop_scan` and `shop_web` run on one node, because they share volume `shop_files`,' deploy --plan
     lacks 'second writer' shoal status
 
     shoal svc exec shop_export sh -c 'echo photo >/files/upload'
@@ -31,7 +33,7 @@ END
     soon is 'photo photo photo' on worker1 within shop_web cat /files/upload
     refused '`x-one-writer: false`' docker service scale -d shop_db=2
     refused "can't take all" update --constraint-add node.role==manager shop_db
-    refused 'node.role' shoal volume move shop_rows manager1
+    refused 'node `manager1`' shoal volume move shop_rows manager1
     shoal stack rm shop
 }
 

@@ -1,9 +1,12 @@
 //! Which services are linked. Two that are each linked to a third are in one group.
 
+use shoal_model::error::escaped;
+use shoal_model::host_path::overlap;
 use shoal_model::placement::Together;
 use shoal_model::spec::{Mount, MountKind, NodeNetwork};
 use shoal_model::stack::{Stack, Stage};
-use shoal_model::{Service, ServiceId, ServiceMode, ServiceSpec, Volume};
+use shoal_model::{NodeId, Service, ServiceId, ServiceMode, ServiceSpec, Volume};
+use shoal_scheduler::constraint;
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -29,6 +32,8 @@ pub struct Member<'a> {
     /// How many of its tasks run at a time.
     pub(super) tasks: u64,
     links: BTreeSet<Link<'a>>,
+    /// The nodes that its constraints allow. `None`: it has no constraints.
+    pub(super) allowed: Option<BTreeSet<NodeId>>,
 }
 
 /// Finds the groups of services, and looks at each stack only once.
@@ -42,6 +47,8 @@ pub struct Groups<'a> {
 enum Link<'a> {
     Stack,
     Volume(&'a str),
+    /// A path of the host, with all that is above and below it.
+    Path(&'a str),
 }
 
 impl<'a> Groups<'a> {
@@ -139,6 +146,7 @@ impl<'a> Group<'a> {
             MountKind::Volume { .. } | MountKind::Tmpfs { .. } => false,
         };
         match link {
+            Link::Path(path) => format!("the path {}", escaped(path)),
             Link::Volume(name) => format!("volume `{name}`"),
             Link::Stack if tasks().any(|task| task.container.mounts.iter().any(is_socket)) => {
                 "the engine behind docker.sock".to_owned()
@@ -162,8 +170,14 @@ impl<'a> Member<'a> {
     pub(super) fn new(state: &'a State, spec: &'a ServiceSpec) -> Self {
         let mut links: BTreeSet<_> = linking_volumes(state, spec).map(Link::Volume).collect();
         links.extend((spec.together == Together::Stack).then_some(Link::Stack));
+        links.extend(
+            spec.task.linking_paths().filter(|_| spec.together != Together::Off).map(Link::Path),
+        );
+        let constraints = constraint::parse(&spec.task.placement.constraints).unwrap_or_default();
+        let matching = state.nodes().filter(|node| constraints.iter().all(|it| it.matches(node)));
+        let allowed = (!constraints.is_empty()).then(|| matching.map(|node| node.id).collect());
         let service = state.service_by_name(&spec.name).map(|service| &**service);
-        Self { spec, service, is_waiting: false, tasks: tasks_at_once(spec), links }
+        Self { spec, service, is_waiting: false, tasks: tasks_at_once(spec), links, allowed }
     }
 
     /// How many tasks it may get without another change of its spec.
@@ -182,11 +196,19 @@ impl<'a> Member<'a> {
     }
 
     fn has(&self, link: Link<'_>) -> bool {
-        self.links.iter().any(|own| *own == link)
+        self.links.iter().any(|own| match (*own, link) {
+            (Link::Path(one), Link::Path(other)) => overlap(one, other),
+            (one, other) => one == other,
+        })
     }
 
+    /// Services that the file sends to different nodes mean different data by the same path.
     fn is_linked_to(&self, other: &Self) -> bool {
-        self.links.iter().any(|link| other.has(*link))
+        let both = self.allowed.as_ref().zip(other.allowed.as_ref());
+        let may_meet = both.is_none_or(|(own, theirs)| !own.is_disjoint(theirs));
+        self.links
+            .iter()
+            .any(|link| other.has(*link) && (may_meet || !matches!(link, Link::Path(_))))
     }
 }
 

@@ -1,10 +1,10 @@
-//! The node of a group: that of its volumes, or else that of its tasks.
+//! The node of a group: that of its data, or else that of its tasks.
 
 use super::group::{Group, Member, linking_volumes};
 use super::room::summary;
 use shoal_model::spec::RestartCondition;
 use shoal_model::volume::{Claim, SlotKey, USED_BY_MAX, claimed};
-use shoal_model::{Availability, Node, NodeId, ServiceId, Task, TaskState, Volume};
+use shoal_model::{Availability, Node, NodeId, ServiceId, Task, TaskSpec, TaskState, Volume};
 use shoal_scheduler::{Relation, Tie};
 use shoal_store::{State, holds_node, slot_of};
 use std::collections::BTreeMap;
@@ -38,6 +38,7 @@ impl Group<'_> {
     pub fn binds(&self, state: &State, task: &Task) -> bool {
         let mut own = state.volumes_bound_to(slot_of(task));
         !own.any(|volume| task.spec.mount_of(&volume.name).is_some())
+            && path_home(state, &task.spec, &task.service_name).is_none()
             && (task.one_off.is_none() || task.spec.named_volumes().next().is_some())
             && (!self.is_single() || state.volumes().any(|volume| self.uses(volume)))
     }
@@ -57,6 +58,10 @@ impl Group<'_> {
             let holder = state.node(id).map(|node| &**node);
             let fix = match data.iter().find(|volume| volume.node_id == id) {
                 Some(volume) => shoal_scheduler::way_out(volume, holder, data.len() > 1),
+                None if self.node_of_paths(state).is_some() => format!(
+                    "make node `{node}` able to run the task, or put the data of their paths on \
+                     another node and run `shoal node assign-path NODE PATH`"
+                ),
                 None => format!("make node `{node}` able to run the task, or drain it"),
             };
             return tie(vec![id], format!(", and that node is `{node}`"), fix);
@@ -118,11 +123,20 @@ impl Group<'_> {
         Ok(common)
     }
 
+    fn node_of_paths(&self, state: &State) -> Option<NodeId> {
+        self.members
+            .iter()
+            .find_map(|member| path_home(state, &member.spec.task, &member.spec.name))
+    }
+
     /// Where the volumes leave a choice, the node with most of the tasks wins. Tasks that follow
     /// only add to that majority, so they never move back.
     fn home_by(&self, state: &State, data: &[&Volume]) -> Option<NodeId> {
         if let [only] = data {
             return Some(only.node_id);
+        }
+        if let Some(id) = self.node_of_paths(state) {
+            return Some(id);
         }
         let mut counts = BTreeMap::<NodeId, usize>::new();
         let tasks = self.services().flat_map(|service| running(state, service.id));
@@ -143,6 +157,12 @@ impl Group<'_> {
 pub(super) fn candidates<'s>(state: &'s State, data: &[&Volume]) -> impl Iterator<Item = &'s Node> {
     let nodes = state.nodes().map(|node| &**node);
     nodes.filter(move |node| data.is_empty() || data.iter().any(|it| it.node_id == node.id))
+}
+
+/// The one node that has the data of a path which the service binds.
+fn path_home(state: &State, spec: &TaskSpec, service: &str) -> Option<NodeId> {
+    let limits = state.path_limits(spec, (service, 1));
+    limits.iter().find(|limit| limit.homes.len() == 1)?.homes.first().copied()
 }
 
 fn running(state: &State, service_id: ServiceId) -> impl Iterator<Item = &Task> {

@@ -10,7 +10,7 @@ use crate::Failure;
 use shoal_model::placement::{AffinityKind, Together};
 use shoal_model::{Service, ServiceSpec, Task};
 use shoal_store::State;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks a version that takes a stack from one state to the other, and says what shares a node.
 pub(crate) fn check_stack(
@@ -103,6 +103,12 @@ fn lack_of_node(state: &State, group: &Group<'_>, stack: Option<&str>) -> Option
             return Some(format!("{why}: {fix}"));
         }
     };
+    // Many stacks are deployed first, and their nodes labelled afterwards.
+    let awaits_node = |member: &Member<'_>| member.allowed.as_ref().is_some_and(BTreeSet::is_empty);
+    let mut tasks = group.services().flat_map(|service| state.tasks_by_service(service.id));
+    if group.members.iter().any(awaits_node) && tasks.all(|task| task.node_id.is_none()) {
+        return None;
+    }
     let stays = |task: &Task| {
         task.stack() != stack && state.service(task.service_id).is_some_and(|it| !it.pending_delete)
     };

@@ -5,7 +5,7 @@ use shoal_model::resources::generic_needs;
 use shoal_model::spec::{Protocol, PublishMode};
 use shoal_model::{Node, Resources, Task, TaskSpec};
 use shoal_scheduler::{Relation, constraint, platform_matches};
-use shoal_store::{Misfit, State, check_relation, holds_node};
+use shoal_store::{Misfit, State, check_paths, check_relation, holds_node};
 use std::collections::BTreeMap;
 
 /// The most nodes whose reasons one text gives.
@@ -77,7 +77,7 @@ impl Group<'_> {
     }
 
     /// Checks that the node can run all members, beside the tasks of other services that `stay`.
-    pub(crate) fn check_room(
+    pub(super) fn check_room(
         &self,
         state: &State,
         node: &Node,
@@ -89,12 +89,21 @@ impl Group<'_> {
         let mut taken = Needs::default();
         others.iter().for_each(|task| taken.add(&task.spec, 1));
         for member in &self.members {
-            check_member(member, node, &others).map_err(|why| no_room(member, why))?;
+            check_member(state, member, node, &others).map_err(|why| no_room(member, why))?;
             let mut one_task = Needs::default();
             one_task.add(&member.spec.task, member.tasks.min(1));
             one_task.check(&taken, node)?;
         }
         self.needs(|_| true).check(&taken, node)
+    }
+
+    /// Checks that the node has room for all members now, and the sources of their binds.
+    pub(crate) fn check_arrival(&self, state: &State, node: &Node) -> Result<(), NoRoom> {
+        self.check_room(state, node, |_| true)?;
+        self.members.iter().try_for_each(|member| {
+            check_paths(state, &member.spec.name, &member.spec.task, 1, node)
+                .map_err(|why| no_room(member, why))
+        })
     }
 
     /// Checks that a group without a node could begin on this one now. Affinities count only here,
@@ -103,7 +112,7 @@ impl Group<'_> {
         if !node.takes_tasks() {
             return Err(NoRoom::Closed);
         }
-        self.check_room(state, node, |_| true)?;
+        self.check_arrival(state, node)?;
         for member in &self.members {
             let is_outside = |it: &&Relation| it.other.is_some_and(|id| !self.has(id));
             for rule in relations(state, member).iter().filter(is_outside).filter(|it| it.is_rule())
@@ -125,7 +134,12 @@ fn no_room(member: &Member<'_>, why: Misfit) -> NoRoom {
     NoRoom::Member { service: member.spec.name.clone(), why }
 }
 
-fn check_member(member: &Member<'_>, node: &Node, others: &[&Task]) -> Result<(), Misfit> {
+fn check_member(
+    state: &State,
+    member: &Member<'_>,
+    node: &Node,
+    others: &[&Task],
+) -> Result<(), Misfit> {
     let placement = &member.spec.task.placement;
     if !platform_matches(&placement.platforms, node) {
         return Err(Misfit::Platform);
@@ -134,6 +148,11 @@ fn check_member(member: &Member<'_>, node: &Node, others: &[&Task]) -> Result<()
         constraint::parse(&placement.constraints)?.iter().find(|it| !it.matches(node))
     {
         return Err(Misfit::Constraint { broken: broken.to_string() });
+    }
+    for limit in state.path_limits(&member.spec.task, (&member.spec.name, 1)) {
+        if !limit.homes.is_empty() && !limit.homes.contains(&node.id) {
+            return Err(Misfit::PathElsewhere { path: limit.bind.source.to_owned() });
+        }
     }
     for (protocol, port) in member.spec.host_ports().filter(|_| member.tasks > 0) {
         let holder = others.iter().find(|task| {

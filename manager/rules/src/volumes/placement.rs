@@ -225,7 +225,7 @@ pub fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result<(), Un
         room.map_err(|why| UnfitNode::NoRoom { task: task.name(), node: node.display_name(), why })
     })?;
     Groups::new(state).of_volume(volume).iter().try_for_each(|group| {
-        group.check_room(state, node, |_| true).map_err(|why| UnfitNode::NoRoomForGroup {
+        group.check_arrival(state, node).map_err(|why| UnfitNode::NoRoomForGroup {
             group: group.to_string(),
             node: node.display_name(),
             why: Box::new(why),

@@ -3,7 +3,7 @@
 use super::scripts;
 use super::stacks::{self, PRUNE};
 use super::world::World;
-use shoal_model::autoscale::Autoscale;
+use shoal_model::automation::Autoscale;
 use shoal_model::control::request::UpdateService;
 use shoal_model::placement::Together;
 use shoal_model::stack::{Content, Item};
@@ -29,11 +29,11 @@ fn the_first_task_goes_where_the_members_that_come_later_fit_too() {
         let mut world = cluster();
         run(&mut world, others);
         let file =
-            format!("m 1 volume=x cpus=2; n 1 volume=y; o 1 volume=x volume=y after=m {last}");
+            format!("m 1 volume=vx cpus=2; n 1 volume=vy; o 1 volume=vx volume=vy after=m {last}");
         let plan = deploy(&mut world, &file).unwrap();
         assert_eq!(
             plan,
-            "`m`, `n` and `o` run on one node, because they share volume `x` and volume `y`"
+            "`m`, `n` and `o` run on one node, because they share volume `vx` and volume `vy`"
         );
         assert!(world.show().starts_with("m.1@c n.1@c o.1@c"), "{last}: {}", world.show());
     }
@@ -43,25 +43,25 @@ fn the_first_task_goes_where_the_members_that_come_later_fit_too() {
 fn no_other_task_takes_the_room_of_a_member_that_comes_later() {
     let mut world = cluster();
     run(&mut world, "drain c; service z 3 constraint=node.hostname==b");
-    deploy(&mut world, "m 1 volume=x; n 1 cpus=5 after=m; o 1 volume=x cpus=5 after=n").unwrap();
+    deploy(&mut world, "m 1 volume=vx; n 1 cpus=5 after=m; o 1 volume=vx cpus=5 after=n").unwrap();
     assert!(world.show().starts_with("m.1@a n.1@b o.1@a"), "{}", world.show());
 }
 
 #[test]
 fn a_contradiction_is_refused() {
-    let apart = "m 1 volume=x; n 1 volume=y";
+    let apart = "m 1 volume=vx; n 1 volume=vy";
     for (before, file, expected) in [
-        ("", "m 2 volume=x", "`x-one-writer: false`"),
-        ("", "m 2 volume=x many port=80", "several tasks of `m` need its port 80"),
-        ("", "m 1 volume=x cpus=5; n 1 volume=x cpus=5", "reserve more CPU"),
+        ("", "m 2 volume=vx", "`x-one-writer: false`"),
+        ("", "m 2 volume=vx many port=80", "several tasks of `m` need its port 80"),
+        ("", "m 1 volume=vx cpus=5; n 1 volume=vx cpus=5", "reserve more CPU"),
         (
             "",
-            "m 1 volume=x constraint=node.hostname==a; n 1 volume=x constraint=node.hostname==b",
+            "m 1 volume=vx constraint=node.hostname==a; n 1 volume=vx constraint=node.hostname==b",
             "no node can take all",
         ),
-        (apart, "m 1 volume=x; n 1 volume=x volume=y", "`shoal volume move y a`"),
-        (apart, "m 1 volume=x; o 1 volume=x constraint=node.hostname==b", "node of their data"),
-        ("m 2 volume=x off", "m 2 volume=x many", "each have a volume `x`"),
+        (apart, "m 1 volume=vx; n 1 volume=vx volume=vy", "`shoal volume move vy a`"),
+        (apart, "m 1 volume=vx; o 1 volume=vx constraint=node.hostname==b", "node of their data"),
+        ("m 2 volume=vx off", "m 2 volume=vx many", "each have a volume `vx`"),
     ] {
         let refusal = deploy(&mut deployed(before), file).unwrap_err();
         assert!(refusal.contains(expected), "{file}: {refusal}");
@@ -84,12 +84,12 @@ fn scaling_meets_the_rules_of_a_deployment() {
     };
     for (options, change, expected) in [
         ("", scale, "`x-one-writer: false`"),
-        ("", autoscale, "`x-one-writer: false`"),
-        ("many port=80", autoscale, "need its port 80"),
+        ("", autoscale, "or scale by hand"),
+        ("many port=80", scale, "need its port 80"),
         ("many cpus=5", scale, "reserve more CPU"),
         ("many cpus=4", scale, "accepted"),
     ] {
-        let world = deployed(&format!("m 1 volume=x {options}"));
+        let world = deployed(&format!("m 1 volume=vx {options}"));
         let stored = world.service("m");
         let mut spec = Box::new(stored.spec.clone());
         change(&mut spec);
@@ -107,27 +107,31 @@ fn scaling_meets_the_rules_of_a_deployment() {
     }
 }
 
-const ONE_NODE: &str = "m 1 volume=x cpus=2 whole; n 1 volume=y cpus=2 whole; o 1 cpus=2 whole";
+const ONE_NODE: &str = "m 1 volume=vx cpus=2 whole; n 1 volume=vy cpus=2 whole; o 1 cpus=2 whole";
 
 #[test]
 fn a_move_takes_the_whole_group_to_a_node_with_room_for_all() {
     let mut world = deployed(ONE_NODE);
-    run(&mut world, "service z 1 cpus=3; no move x b : reserve more CPU");
-    run(&mut world, "move x; wait 10; = m.1@c n.1@c o.1@c z.1@b");
-    run(&mut world, "drain c; wait 10; containers 1; move y; wait 10; = m.1@a n.1@a o.1@a z.1@b");
+    run(&mut world, "service z 1 cpus=3; no move vx b : reserve more CPU");
+    run(&mut world, "move vx; wait 10; = m.1@c n.1@c o.1@c z.1@b");
+    run(&mut world, "drain c; wait 10; containers 1; move vy; wait 10; = m.1@a n.1@a o.1@a z.1@b");
 }
 
 #[test]
 fn a_failover_takes_the_whole_group_or_nothing() {
     let mut world = deployed(ONE_NODE);
-    run(&mut world, "btrfs a; btrfs b; btrfs c; copies x 1 60; wait 8; armed x `y` has no copies");
-    run(&mut world, "copies y 1 60; wait 8; armed x yes; kill a; wait 30; = m.1@b n.1@b o.1@b");
+    run(
+        &mut world,
+        "btrfs a; btrfs b; btrfs c; copies vx 1 60; wait 8; armed vx `vy` has no copies",
+    );
+    run(&mut world, "copies vy 1 60; wait 8; armed vx yes; kill a; wait 30; = m.1@b n.1@b o.1@b");
 }
 
 #[test]
 fn restores_bring_the_volumes_of_a_group_to_one_node() {
     let mut world = deployed(ONE_NODE);
-    run(&mut world, "secret; kill a; wait 20; restore x c; wait 5; restore y; wait 5");
+    world.volume_agents.backups.push(0);
+    run(&mut world, "secret; kill a; wait 20; restore vx c; wait 5; restore vy; wait 5");
     run(&mut world, "= m.1@c n.1@c o.1@c");
 }
 
@@ -136,6 +140,19 @@ fn a_group_without_data_outlives_its_node() {
     let mut world = deployed("m 1 whole; n 1 whole after=m");
     run(&mut world, "= m.1@a n.1@a; kill a; wait 20; heal a; wait 5; = m.1@b n.1@b");
     run(&mut world, "drain b; wait 5; = m.1@a n.1@a");
+}
+
+#[test]
+fn an_update_frees_the_port_that_its_new_task_needs_on_the_groups_node() {
+    let mut world = deployed("m 1 whole volume=vx; n 1 whole port=80");
+    deploy(&mut world, "m 1 whole volume=vx; n 1 whole port=80 run=new").unwrap();
+    run(&mut world, "= m.1@a n.1@a/2");
+}
+
+#[test]
+fn a_new_group_waits_as_a_whole_for_a_label() {
+    let mut world = deployed("m 1 volume=vx; n 1 volume=vx constraint=node.labels.db==yes");
+    run(&mut world, "refused m.1 `n` could not run there; label b db yes; = m.1@b n.1@b");
 }
 
 fn cluster() -> World {
