@@ -85,6 +85,7 @@ END
     soon shoal volume rm --cluster old_files@worker1
     soon is 'manager1 manager1' running old Node
     deploy
+    has 'no longer behaves as under Compose' docker stack deploy --resolve-image never -c compose.yaml old
     sed -i 's/x-dialect: compose/x-dialect: swarm/' compose.yaml
     refused 'has the dialect `compose`' deploy
 }

@@ -3,6 +3,7 @@
 use super::spelling;
 use crate::{defaults, platforms};
 use shoal_model::error::escaped;
+use shoal_model::lifecycle::Lifecycle;
 use shoal_model::placement::AFFINITIES_MAX;
 use shoal_model::route_defaults::Defaults;
 use shoal_model::spec::{Mount, MountKind, OnPartition, UpdateConfig, UpdateOrder};
@@ -32,6 +33,7 @@ pub fn warnings(state: &State, spec: &ServiceSpec, siblings: &BTreeSet<String>) 
         warnings.extend(lost_defaults_warning(state, stored, spec));
         warnings.extend(lost_routes_warning(state, stored, spec));
         warnings.extend(lost_variables_warning(&stored.spec, spec));
+        warnings.extend(lost_dialect_warning(&stored.spec, spec));
         warnings.extend(other_volume_warnings(&stored.spec, spec));
         warnings.extend(relabelled_warning(state, stored, spec));
     }
@@ -114,6 +116,17 @@ fn lost_routes_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> O
             "`{}` loses the route `{}`, and has none left. If that is not meant: Docker's client \
              ignores `x-routes`, and needs the label `shoal.routes`",
             spec.name, route.spec.key
+        )
+    })
+}
+
+/// `docker stack deploy` knows only Swarm's dialect. Every service of the other has this lifecycle.
+fn lost_dialect_warning(before: &ServiceSpec, spec: &ServiceSpec) -> Option<String> {
+    (before.task.lifecycle == Lifecycle::Compose && spec.task.lifecycle != Lifecycle::Compose).then(|| {
+        format!(
+            "`{}` no longer behaves as under Compose: its host name changes with each task, and new \
+             replicas may get empty volumes. If that is not meant, deploy it with `shoal deploy`",
+            spec.name
         )
     })
 }

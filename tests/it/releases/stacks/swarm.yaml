@@ -1,5 +1,6 @@
 # What Docker's client understands too.
 version: "3.8"
+x-dialect: swarm
 services:
   web:
     image: busybox
