@@ -59,8 +59,9 @@ export const see = (where: Page | Locator, text: string | RegExp) =>
 
 const cleanups: (() => unknown)[] = [];
 const browser = await chromium.launch({
-  executablePath: "/usr/bin/chromium",
+  executablePath: "/usr/bin/chromium-headless-shell",
   args: [
+    "--disable-gpu",
     ...(FRESH_PAGE ? ["--disable-features=LocalNetworkAccessChecks"] : []),
     ...(PORT_KEY
       ? [

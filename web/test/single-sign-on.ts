@@ -11,7 +11,7 @@ const [task, address = "", account = ""] = process.argv.slice(2);
 const PAGES_MAX = 6;
 const CONFIRMED = /Sign-in Success|Device Login Successful/;
 
-const browser = await chromium.launch({ executablePath: "/usr/bin/chromium" });
+const browser = await chromium.launch({ executablePath: "/usr/bin/chromium-headless-shell" });
 try {
   const context = await browser.newContext({ ignoreHTTPSErrors: true });
   context.setDefaultTimeout(60_000);

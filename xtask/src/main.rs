@@ -157,7 +157,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("procps", "sysctl"),
     ("mmdebstrap", "mmdebstrap"),
     ("binutils", "strip"),
-    ("chromium", "chromium"),
+    ("chromium-headless-shell", "chromium-headless-shell"),
     ("python3", "python3"),
     ("python3-flask", "/usr/lib/python3/dist-packages/flask"),
     ("python3-gunicorn", "/usr/lib/python3/dist-packages/gunicorn"),

@@ -57,7 +57,10 @@ pub(crate) fn build_if_stale() -> Result<()> {
 /// Runs `web/test/bench.ts` against the `dist` profile.
 pub(crate) fn bench() -> Result<()> {
     require_root()?;
-    install(&[("chromium", "chromium"), ("busybox-static", "busybox")])?;
+    install(&[
+        ("chromium-headless-shell", "chromium-headless-shell"),
+        ("busybox-static", "busybox"),
+    ])?;
     build_if_stale()?;
     run(&mut cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--bin", "shoal"]))?;
     let shoal = example("", "dist")?.with_file_name("shoal");
