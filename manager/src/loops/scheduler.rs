@@ -14,7 +14,7 @@ use shoal_model::{NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestam
 use shoal_rules::allocator::{Addresses, AllocationError};
 use shoal_rules::host_paths::survey;
 use shoal_rules::task::is_on_down_node;
-use shoal_rules::together::Groups;
+use shoal_rules::together::tie_of;
 use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
@@ -62,9 +62,7 @@ pub fn cluster_of(state: &State) -> Cluster {
 
 /// What the scheduler needs to know of a task that waits for a node.
 pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
-    let group = Groups::new(state).of_service(task.service_id);
-    let tie = group.filter(|group| group.binds(state, task)).map(|it| Arc::new(it.tie(state)));
-    TaskRequest { tie, ..untied_request(state, task) }
+    TaskRequest { tie: tie_of(state, task).map(Arc::new), ..untied_request(state, task) }
 }
 
 fn untied_request(state: &State, task: &Task) -> TaskRequest {

@@ -6,6 +6,7 @@
 
 use shoal_model::{NodeId, ServiceId, Task, TaskId, TaskSpec, Timestamp};
 use shoal_rules::together::{Group, Groups, Needs};
+use shoal_rules::volumes::anonymous;
 use shoal_scheduler::{Cluster, TaskRequest, Tie, schedule};
 use shoal_store::State;
 use std::collections::BTreeMap;
@@ -58,7 +59,11 @@ impl<'a> Ties<'a> {
             whole.last_node = request.last_node;
             // With only one node there is nothing to choose, and its own refusals say more.
             let only = tie.nodes.first().copied().filter(|_| tie.nodes.len() == 1);
-            let chosen = self.place(cluster, whole).or(only);
+            let mut members = state.tasks_unassigned().filter(|it| group.has(it.service_id));
+            let node_id = members.find_map(|member| anonymous::home(state, member));
+            let at_home =
+                node_id.and_then(|_| self.place(cluster, TaskRequest { node_id, ..whole.clone() }));
+            let chosen = at_home.or_else(|| self.place(cluster, whole)).or(only);
             if chosen.is_none() && !tie.nodes.is_empty() {
                 tie.reason.push_str(", but none has room for all now");
             }

@@ -5,6 +5,7 @@ use super::inputs::{ReplicaKey, is_wanted};
 use super::places::{PlaceTasks, is_current, is_live, is_serving, places, probation_left};
 use super::restart::ended_badly;
 use crate::Moment;
+use crate::together::tie_of;
 use crate::volumes::anonymous;
 use shoal_model::spec::{FailureAction, NodeNetwork, OnPartition};
 use shoal_model::task::{ExitRecord, RefusalKind};
@@ -244,8 +245,11 @@ impl<'a> Progress<'a> {
     /// Refusals can be stale and do not say whose room is missing, so this checks the store itself.
     fn stage_without_node(&self, new: &Task, old: &Task) -> Stage {
         let in_mesh = |id| self.state.node(id).is_some_and(|node| node.mesh.is_some());
+        let tie = tie_of(self.state, new);
         let fits = |id, without| {
-            check_fit(self.state, new, id, without).is_ok() && (!new.needs_network() || in_mesh(id))
+            check_fit(self.state, new, id, without).is_ok()
+                && (!new.needs_network() || in_mesh(id))
+                && tie.as_ref().is_none_or(|tie| tie.nodes.contains(&id))
         };
         let frees_room =
             if new.status.refusals.iter().any(|refusal| refusal.filter == RefusalKind::Address) {

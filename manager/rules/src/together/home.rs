@@ -1,6 +1,6 @@
 //! The node of a group: that of its data, or else that of its tasks.
 
-use super::group::{Group, Member, linking_volumes};
+use super::group::{Group, Groups, Member, linking_volumes};
 use super::room::summary;
 use shoal_model::spec::RestartCondition;
 use shoal_model::volume::{Claim, SlotKey, USED_BY_MAX, claimed};
@@ -8,6 +8,12 @@ use shoal_model::{Availability, Node, NodeId, ServiceId, Task, TaskSpec, TaskSta
 use shoal_scheduler::{Relation, Tie};
 use shoal_store::{State, holds_node, slot_of};
 use std::collections::BTreeMap;
+
+/// The nodes to which its group holds a task, if it does. The store does not check this.
+pub fn tie_of(state: &State, task: &Task) -> Option<Tie> {
+    let group = Groups::new(state).of_service(task.service_id)?;
+    group.binds(state, task).then(|| group.tie(state))
+}
 
 /// Two volumes of a group that are on different nodes.
 #[derive(Debug)]

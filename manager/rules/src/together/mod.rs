@@ -16,6 +16,7 @@ mod room;
 
 pub(crate) use group::linking_volumes;
 pub use group::{Group, Groups, Member};
+pub use home::tie_of;
 pub use review::check_service;
 pub(crate) use review::check_stack;
 pub use room::{Needs, NoRoom};

@@ -5,6 +5,7 @@
 //! A node's writable copy of project files counts as one of them.
 
 use crate::task::placement_admits;
+use crate::together::tie_of;
 use shoal_model::lifecycle::{AnonymousVolume, Lifecycle};
 use shoal_model::project_files::copy_name;
 use shoal_model::sentence;
@@ -67,7 +68,8 @@ pub fn cramped_home(state: &State, task: &Task) -> Option<NodeId> {
     let is_cramped = holds_node(old)
         && placement_admits(node, &task.spec.placement)
         && check_fit(state, task, node.id, None).is_err()
-        && check_fit(state, task, node.id, Some(old)).is_ok();
+        && check_fit(state, task, node.id, Some(old)).is_ok()
+        && tie_of(state, task).is_none_or(|tie| tie.nodes.contains(&node.id));
     is_cramped.then_some(node.id)
 }
 
