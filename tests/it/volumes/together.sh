@@ -23,7 +23,7 @@ volumes: {files: {}, rows: {}}
 END
     refused '`x-one-writer: false`' deploy
     is '' docker service ls -q
-    lacks WARNING script -qec "$SHOAL --host $DOCKER_HOST deploy --resolve-image never" /dev/null <<<y
+    lacks 'second writer' script -qec "$SHOAL --host $DOCKER_HOST deploy --resolve-image never" /dev/null <<<y
     is 'worker1 worker1 worker1 worker1 worker1' running shop Node
     has '`shop_db`, `shop_export`, `shop_scan` and `shop_web` run on one node, because they share volume `shop_files`,' deploy --plan
     lacks 'second writer' shoal status
@@ -32,6 +32,7 @@ END
     docker service scale -d shop_web=3
     soon is 'photo photo photo' on worker1 within shop_web cat /files/upload
     refused '`x-one-writer: false`' docker service scale -d shop_db=2
+    has 'will write the same path `/srv/scans`' shoal svc update --plan --replicas 2 shop_scan
     refused "can't take all" update --constraint-add node.role==manager shop_db
     refused 'node `manager1`' shoal volume move shop_rows manager1
     shoal stack rm shop
@@ -81,7 +82,7 @@ END
     echo 'x-dialect: compose' >>compose.yaml
     refused 'each have a volume `old_files`' deploy
 
-    shoal node drain worker1
+    shoal node drain --force worker1
     soon shoal volume rm --cluster old_files@worker1
     soon is 'manager1 manager1' running old Node
     deploy

@@ -147,6 +147,26 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec, in_file: &[&str]) -> V
     warnings
 }
 
+/// Names each path of the host that replicas on one node begin to write together.
+pub(crate) fn path_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let known = present_spec(state, spec).map(paths_of_replicas).unwrap_or_default();
+    let warning = |path: &&str| {
+        format!(
+            "several tasks of `{}` will write the same path `{path}`. That suits shared files, but \
+             destroys a database: `{{{{.Task.Slot}}}}` in the path gives each its own folder",
+            spec.name
+        )
+    };
+    paths_of_replicas(spec).difference(&known).map(warning).collect()
+}
+
+fn paths_of_replicas(spec: &ServiceSpec) -> BTreeSet<&str> {
+    let has_several = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })
+        || spec.autoscale.is_some_and(|range| range.max > 1);
+    let is_written = |path: &&str| spec.task.written_paths().any(|own| own == *path);
+    spec.task.linking_paths().filter(|path| has_several && is_written(path)).collect()
+}
+
 /// A volume that the tasks of `service` write beside those of an older service, and that service.
 pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a Volume, &'a Service)> {
     service.spec.task.written_volumes().next()?;
