@@ -5,7 +5,7 @@
 use crate::error::Result;
 use crate::fields::each;
 use crate::host_paths;
-use crate::node::{Body, Entries, Node};
+use crate::node::{Body, Entries, Node, PathStart};
 use crate::path_names;
 use crate::report::suggestion;
 use shoal_model::host_path::is_of_system;
@@ -159,10 +159,11 @@ fn volume(node: &mut Node) -> Result<()> {
         let is_path = source.is_some_and(|source| source.starts_with(['.', '/', '~']));
         let kind = if is_path { "bind" } else { "volume" };
         let mut long = node.with_texts(&[("type", kind), ("target", target)]);
-        long.entries_mut()?
-            .extend(source.map(|source| ("source".to_owned(), node.with_text(source))));
+        let written = source.map(|it| Node { path_start: node.path_start, ..node.with_text(it) });
+        long.entries_mut()?.extend(written.map(|source| ("source".to_owned(), source)));
         let yes = || node.with(Body::Plain("true".to_owned()));
-        let may_be_data = source.is_some_and(|it| it.starts_with('/') && !is_of_system(it));
+        let may_be_data = node.path_start == PathStart::Root
+            && source.is_some_and(|it| it.starts_with('/') && !is_of_system(it));
         if may_be_data && !options.split(',').any(|option| option == "ro") {
             long.entries_mut()?.insert(host_paths::CREATE.to_owned(), yes());
         }

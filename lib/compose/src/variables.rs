@@ -1,7 +1,7 @@
 //! Variables: `${NAME:-default}` and its relatives, and files of `NAME=VALUE` lines.
 
 use crate::error::{Error, Result};
-use crate::node::{Body, Files, Node, Variables};
+use crate::node::{Body, Files, Node, PathStart, Variables};
 use crate::report::Report;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -31,6 +31,12 @@ enum Problem {
     Value(String),
 }
 
+/// `$PWD/a` is another way to write `./a`, although it becomes an absolute path.
+fn begins_in_working_directory(text: &str, variables: &Variables) -> bool {
+    let first = text.split(['/', ':', '}', '-']).next();
+    matches!(first, Some("$PWD" | "${PWD")) && variables.get("PWD").is_some_and(|it| !it.is_empty())
+}
+
 impl<'a> Interpolation<'a> {
     pub(crate) fn new(files: Files<'a>, report: Rc<Report>) -> Self {
         Self { files, report, unset: Vec::new(), warned: BTreeSet::new() }
@@ -41,6 +47,9 @@ impl<'a> Interpolation<'a> {
     pub(crate) fn tree(&mut self, node: &mut Node) -> Result<()> {
         if let Some(text) = node.as_text().filter(|text| text.contains('$')) {
             let filled = self.text(text, &|name| node.source.variables.get(name).cloned(), 0);
+            if begins_in_working_directory(text, &node.source.variables) {
+                node.path_start = PathStart::Folder;
+            }
             self.warn_of_unset(&node.source.name, node.line);
             match filled.map_err(|problem| node.error(problem)) {
                 Err(error) if self.files.is_spent() => return Err(error),

@@ -34,7 +34,7 @@ services:
   db:
     <<: *app
     networks: [back]
-    volumes: ['./db.conf:/etc/db.conf', './init:/init', './data/db:/seed']
+    volumes: ['$PWD/db.conf:/etc/db.conf', './init:/init', './data/db:/seed']
 networks:
   back: {driver: bridge}
 volumes:
