@@ -1,5 +1,6 @@
 //! The keys of a service that describe its container.
 
+use crate::command_line;
 use crate::error::Result;
 use crate::fields::{Fields, each};
 use crate::node::{Files, Node, unreadable};
@@ -7,6 +8,7 @@ use crate::read;
 use crate::report::suggestion;
 use shoal_model::container::{Capability, is_host_address};
 use shoal_model::device::Device;
+use shoal_model::stack::Dialect;
 use shoal_model::template;
 use shoal_wire::docker::health::HealthConfig;
 use shoal_wire::docker::task_spec::{ContainerSpec, DnsConfig, Privileges};
@@ -14,9 +16,13 @@ use shoal_wire::docker::value::Ulimit;
 use std::collections::BTreeSet;
 
 /// The container's spec, without its image, mounts, secrets and configs.
-pub(crate) fn container(service: &mut Fields<'_>, files: &Files<'_>) -> ContainerSpec {
-    let mut args = service.read("command", read::words);
-    let command = service.read("entrypoint", |node| entrypoint(node, &mut args));
+pub(crate) fn container(
+    service: &mut Fields<'_>,
+    files: &Files<'_>,
+    dialect: Dialect,
+) -> ContainerSpec {
+    let mut args = service.read("command", |node| command_line::words(node, dialect));
+    let command = service.read("entrypoint", |node| entrypoint(node, &mut args, dialect));
     let added = capabilities(service.items("cap_add"));
     let dropped = capabilities(service.items("cap_drop"));
     let mut privileges = Privileges::default();
@@ -55,8 +61,8 @@ pub(crate) fn container(service: &mut Fields<'_>, files: &Files<'_>) -> Containe
 
 /// An empty entrypoint clears that of the image. The API can only replace it, so the `command`
 /// takes its place.
-fn entrypoint(node: &Node, command: &mut Vec<String>) -> Result<Vec<String>> {
-    let words = read::words(node)?;
+fn entrypoint(node: &Node, command: &mut Vec<String>, dialect: Dialect) -> Result<Vec<String>> {
+    let words = command_line::words(node, dialect)?;
     if !words.is_empty() && words != [""] {
         return Ok(words);
     }

@@ -111,24 +111,7 @@ fn stack(
     let usual =
         networks::network(networks::DEFAULT, &project.root.with(Body::Null), stack, dialect)?;
     context.networks.add_unless_present(networks::DEFAULT, usual);
-    let mut services = BTreeMap::new();
-    let mut private = Vec::new();
-    for (key, node) in written.into_iter().take_while(|_| !project.report.is_full()) {
-        if let Some(own) = networks::private(key, node, stack) {
-            if context.networks.iter().any(|(_, declared)| declared.name == own.name) {
-                node.refuse(format!(
-                    "`network_mode: none` needs the name `{}`: rename that network",
-                    own.name
-                ));
-            }
-            private.push(own);
-        }
-        let Some(service) = node.reported(context.service(key, node)) else { continue };
-        if let Some((_, other)) = services.insert(service.name.clone(), (node, service)) {
-            node.refuse(format!("the service at {} is called `{}` too", other.place, other.name));
-        }
-    }
-    let mut services: Vec<_> = services.into_values().collect();
+    let (mut services, private) = services_and_private_networks(&context, written);
     match dialect {
         Dialect::Compose => together::settle(&mut services, basis),
         Dialect::Swarm if named.is_none() && basis.spread => {
@@ -158,6 +141,33 @@ fn stack(
     })
 }
 
+/// The services by name, each with its place in the file, and the networks that
+/// `network_mode: none` gives them.
+fn services_and_private_networks<'a>(
+    context: &Context<'_>,
+    written: Vec<(&'a str, &'a Node)>,
+) -> (Vec<(&'a Node, Service)>, Vec<Network>) {
+    let (project, stack) = (context.project, context.stack);
+    let mut services = BTreeMap::new();
+    let mut private = Vec::new();
+    for (key, node) in written.into_iter().take_while(|_| !project.report.is_full()) {
+        if let Some(own) = networks::private(key, node, stack) {
+            if context.networks.iter().any(|(_, declared)| declared.name == own.name) {
+                node.refuse(format!(
+                    "`network_mode: none` needs the name `{}`: rename that network",
+                    own.name
+                ));
+            }
+            private.push(own);
+        }
+        let Some(service) = node.reported(context.service(key, node)) else { continue };
+        if let Some((_, other)) = services.insert(service.name.clone(), (node, service)) {
+            node.refuse(format!("the service at {} is called `{}` too", other.place, other.name));
+        }
+    }
+    (services.into_values().collect(), private)
+}
+
 /// The objects that services refer to, by their keys in the file.
 struct Context<'a> {
     project: &'a Project<'a>,
@@ -184,7 +194,7 @@ impl Context<'_> {
         let build = fields.take("build");
         let image = node.reported(self.image(key, node)).unwrap_or_default();
         let files = &self.project.files;
-        let container = container::container(&mut fields, files);
+        let container = container::container(&mut fields, files, self.dialect);
         let mut mounts = mounts::mounts(&mut fields, &self.volumes, files);
         project_paths::replace(self.project, self.stack, &self.volumes, node, &mut mounts);
         let container = ContainerSpec {

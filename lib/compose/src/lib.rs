@@ -15,6 +15,7 @@
 
 mod aliases;
 mod build;
+mod command_line;
 mod container;
 mod convert;
 mod deploy;

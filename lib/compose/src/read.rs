@@ -25,12 +25,6 @@ pub(crate) fn pairs(node: &Node) -> Result<Labels> {
     Ok(entries.map(|(key, node)| (key.to_owned(), value(node).unwrap_or_default())).collect())
 }
 
-/// A list, or a line that is split as a shell would.
-pub(crate) fn words(node: &Node) -> Result<Vec<String>> {
-    let Some(line) = node.as_text() else { return texts(node) };
-    shlex::split(line).ok_or_else(|| node.error("a quote is never closed"))
-}
-
 pub(crate) fn flag(node: &Node) -> Result<bool> {
     match node.text()?.to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" => Ok(true),

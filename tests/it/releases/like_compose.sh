@@ -29,7 +29,7 @@ services:
     volumes: ['./uploads:/uploads:ro', 'state:/seed']
   setup:
     image: app
-    command: /init/setup.sh
+    command: '/init/setup.sh "a  b" #c && never'
     volumes: ['./init:/init', 'state:/seed']
   db:
     <<: *app
@@ -42,7 +42,7 @@ volumes:
 END
     mkdir -p site init/more
     echo first >site/index.html
-    printf '#!/bin/sh\necho ran >>/seed/runs\n' >init/setup.sh; chmod 755 init/setup.sh
+    printf '#!/bin/sh\necho ran "$@" >>/seed/runs\n' >init/setup.sh; chmod 755 init/setup.sh
     echo hidden >init/more/.key; chmod 600 init/more/.key
     ln -s more/.key init/link
     echo size=1 >db.conf; chmod 640 db.conf
