@@ -4,6 +4,7 @@
 . "$(dirname "$0")/../harness/story.sh"
 
 idle='image: busybox, command: sleep 9999, stop_signal: SIGKILL'
+# shellcheck disable=SC2120 # It gets its arguments through `has` and `refused`.
 deploy() { shoal deploy --resolve-image never "$@" </dev/null; }
 # `running STACK FIELD` prints a field of each task that should run.
 running() { sorted docker stack ps -f desired-state=running --format "{{.$2}}" "$1"; }
@@ -44,8 +45,8 @@ socket() {
 services:
   proxy: {$idle, volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro", "keys:/keys"]}
   app: {$idle}
-  db: {$idle, volumes: ["rows:/rows"]}
-volumes: {keys: {}, rows: {}}
+  db: {$idle, volumes: ["rows:/rows", "run:/run"]}
+volumes: {keys: {}, rows: {}, run: {driver_opts: {type: tmpfs, device: tmpfs}}}
 END
     has 'because they share the engine behind docker.sock' deploy
     local from to=worker1
@@ -53,6 +54,9 @@ END
     [ "$from" = manager1 ] || to=manager1
     is "$from $from $from" running site Node
     shoal svc exec site_db sh -c 'echo order >/rows/1'
+    refused 'with volume `site_run`' shoal volume move site_keys $to
+    sed -i 's|, "run:/run"||' compose.yaml
+    deploy
     shoal node drain --move-volumes "$from"
     soon is "$to $to $to" running site Node
 

@@ -47,6 +47,11 @@ pub(crate) enum ReplaceError {
     Group(#[from] SplitsGroup),
     #[error(transparent)]
     Node(#[from] UnfitNode),
+    #[error(
+        "it has to be on one node with volume `{name}`, which is a tmpfs, a device or a plugin's and can't \
+         be moved: if that one can be made anew, scale its services to 0 and run `shoal volume rm --cluster {name}`"
+    )]
+    MateIsFixed { name: String },
     #[error("it is on node `{name}` already")]
     AlreadyThere { name: String },
     #[error("node `{name}` has no whole copy")]
@@ -119,6 +124,9 @@ pub fn replacement(
     others.retain(|other| {
         *source == DataSource::Holder && target != volume.node_id && other.node_id == volume.node_id
     });
+    if let Some(fixed) = others.iter().find(|other| !other.has_local_data()) {
+        return Err(refusal(ReplaceError::MateIsFixed { name: fixed.name.clone() }));
+    }
     let all = others.into_iter().chain([volume]);
     all.map(|member| begun(member, operation(id_of(member), source.clone(), target, now))).collect()
 }

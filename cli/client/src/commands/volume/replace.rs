@@ -66,7 +66,7 @@ pub(super) async fn follow_all(
     let mut others = Vec::new();
     for other in all.iter().filter(|other| other.id != volume.id) {
         if let Some((other_id, _)) = latest(other).filter(|(_, at)| Some(*at) == began) {
-            eprintln!("{}: it is taken along, because a task mounts both", other.name);
+            eprintln!("{}: it is taken along, because tasks need both on one node", other.name);
             others.push((before.iter().find(|old| old.id == other.id).unwrap_or(other), other_id));
         }
     }
