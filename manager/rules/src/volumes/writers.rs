@@ -33,7 +33,8 @@ pub enum SecondWriter {
     Service { name: String, services: String },
     #[error(
         "several tasks of service `{service}` would write the one volume `{name}`. That suits uploads, but \
-         destroys a database. If it is safe, write `x-one-writer: false` under the volume and deploy again; \
+         destroys a database. If it is safe, write `x-one-writer: false` under the volume (`dir-a` for a \
+         folder `./a`) and deploy again; \
          otherwise run one replica, or give each its own volume with `{{{{.Task.Slot}}}}` in the name"
     )]
     Unconfirmed { name: String, service: String },
