@@ -14,7 +14,7 @@ use shoal_model::volume::sharing::is_local_driver;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Marks anonymous volumes for clients.
-const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+pub(super) const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
 /// Volumes and who uses them.
 #[derive(Debug)]

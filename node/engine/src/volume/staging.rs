@@ -3,7 +3,7 @@
 //! A staged volume is a whole volume directory in `.staged`, so one rename activates it. Nothing
 //! here deletes a volume: the one that is in the way gets another name.
 
-use super::actor::VolumeActor;
+use super::actor::{ANONYMOUS_LABEL, VolumeActor};
 use super::marks::{Mark, Stamp};
 use super::{RECORD_FILE, STAGED, VolumeDir, VolumeRecord, btrfs};
 use crate::actors::message;
@@ -203,7 +203,8 @@ impl VolumeDir {
     ) -> Result<()> {
         let missing = || EngineError::NoSuch { object: "volume", name: from.to_owned() };
         let record = records.get(from).ok_or_else(missing)?;
-        let record = VolumeRecord { name: name.to_owned(), anonymous: false, ..record.clone() };
+        let mut record = VolumeRecord { name: name.to_owned(), anonymous: false, ..record.clone() };
+        record.labels.remove(ANONYMOUS_LABEL);
         let old = self.path(from);
         let new = self.path(name);
         if new.exists() {
