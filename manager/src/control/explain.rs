@@ -282,7 +282,7 @@ fn undo_command(state: &State, service: &Service) -> String {
 fn crashed_since<'a>(state: &'a State, service: &Service, since: Timestamp) -> Option<&'a Task> {
     newest_of_slots(state, service).into_iter().find(|task| {
         let has_crashed = task.status.state == TaskState::Failed || !task.status.exits.is_empty();
-        has_crashed && task.meta.created_at >= since
+        has_crashed && task.status.state != TaskState::Complete && task.meta.created_at >= since
     })
 }
 
