@@ -23,6 +23,8 @@ const SEEDS: &[u64] = &[
     1_798_837_975_890,
     // A crash rolls an acknowledged update back.
     1_798_837_975_892,
+    // A task was stopped while a node that was leaving still sent it connections.
+    1_798_844_955_538,
 ];
 
 /// The seed that is run twice.

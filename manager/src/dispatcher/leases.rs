@@ -90,7 +90,8 @@ impl Leases for LeaseBook {
         let live = self.live.lock();
         let is_live = |node: &&Arc<Node>| {
             let silence = live.liveness.silence(node.id, now);
-            if live.liveness.is_in_contact(node.id) {
+            // A node that has signed off still forwards connections until its networks are gone.
+            if live.liveness.knows(node.id) {
                 silence < lease
             } else {
                 // The manager that led before may have renewed leases for a while.

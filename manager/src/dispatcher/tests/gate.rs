@@ -424,6 +424,21 @@ async fn a_task_drains_also_if_its_node_has_just_come_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_has_signed_off_is_waited_for_until_its_lease_is_over() {
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    let mut near = setup.feed(NODE).await;
+    let begun = Instant::now();
+    setup.want(TaskState::Shutdown).await;
+    setup.other.send(&NodeMessage::Goodbye).await.unwrap();
+    setup.fixture.wait_for_state(OTHER, NodeState::Disconnected).await;
+    while tokio::time::timeout(SOON, near.update()).await.is_ok() {
+        near.applied().await;
+    }
+    assert_eq!(told_first(&mut setup.session).await, TaskState::Shutdown);
+    assert!(begun.elapsed() >= LEASE, "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn nothing_on_a_lost_node_is_held() {
     let setup = Setup::new(EndpointMode::Vip).await;
     setup.want(TaskState::Shutdown).await;
