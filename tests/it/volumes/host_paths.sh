@@ -5,6 +5,7 @@
 
 idle='image: busybox, command: sleep 9999, stop_signal: SIGKILL'
 workers='deploy: {placement: {constraints: [node.role == worker]}, update_config: {monitor: 100ms}}'
+# shellcheck disable=SC2120 # It gets its arguments through `has` and `refused`.
 deploy() { shoal deploy --resolve-image never "$@" </dev/null; }
 node_of() { docker service ps -f desired-state=running --format '{{.Node}}' "$1"; }
 
@@ -38,12 +39,15 @@ refusals() {
     refused 'binds `/srv/shpo`, which does not exist on `worker1`, `worker2`' deploy --plan
     refused 'binds `/srv/shpo`, which does not exist' deploy
     write_shop /srv/shop/db:/data
+    sed -i 's/^  db:/  renamed:/' compose.yaml
+    refused 'would write the path `/srv/shop/db` beside `shop_db`' deploy
+    write_shop /srv/shop/db:/data
     echo "  big: {$idle, mem_reservation: 900g}" >>compose.yaml
     refused 'does not fit' deploy --plan
     refused 'no node can run service `shop_big`' deploy
     refused 'path `/srv/shop/db` of service `shop_db`' shoal node drain "$home"
-    inside $other mkdir -p /srv/shop/db
-    refused 'still uses' shoal node assign-path $other /srv/shop
+    inside "$other" mkdir -p /srv/shop/db
+    refused 'still uses' shoal node assign-path "$other" /srv/shop
     docker service update -d --label-add by=docker shop_db
     is one,create docker service inspect -f '{{index .Spec.Labels "shoal.bind./data"}}' shop_db
     is "$before" on "$home" containers shop_db
@@ -87,19 +91,20 @@ deployed_again() {
 }
 
 lost_node() {
-    inside $other mkdir /srv/nfs
+    inside "$other" mkdir /srv/nfs
     host kill "$home"
-    soon is $other node_of wiki_web
+    soon is "$other" node_of wiki_web
+    # shellcheck disable=SC2317,SC2329 # `soon` calls it.
     status() { shoal status || true; }
     soon has "in \`/srv/shop/db\` is on node \`$home\`" status
     has 'shoal node assign-path NODE /srv/shop/db' shoal node rm "$home"
     soon has 'removed node' status
-    is '' on $other containers shop_db
+    is '' on "$other" containers shop_db
     refused 'does not exist on node `manager1`' shoal node assign-path manager1 /srv/shop
-    inside $other sh -c 'echo restored >/srv/shop/db/row'
-    shoal node assign-path $other /srv/shop
-    soon is restored on $other within shop_db cat /data/row
-    soon is restored on $other within shop_reader cat /shop/db/row
+    inside "$other" sh -c 'echo restored >/srv/shop/db/row'
+    shoal node assign-path "$other" /srv/shop
+    soon is restored on "$other" within shop_db cat /data/row
+    soon is restored on "$other" within shop_reader cat /shop/db/row
 }
 
 for part; do echo "--- $part, after ${SECONDS}s" >&2; $part; done

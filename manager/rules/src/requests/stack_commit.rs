@@ -316,7 +316,7 @@ pub fn trial(
 
 /// Refuses a spec that takes over the volume of a service which the version leaves out and does not
 /// prune. That is what a renamed service looks like, and both would run on the same files. A path
-/// of the host is often no data, so it gets a warning.
+/// of the host that is not known to hold data gets a warning.
 fn check_renaming(
     state: &State,
     left_out: &[ServiceId],
@@ -335,8 +335,13 @@ fn check_renaming(
         if let Some(volume) = writers::taken_volume(state, old, spec) {
             return Err(Failure::precondition(describe(format!("volume `{volume}`"))));
         }
-        let path = writers::taken_path(state, old, spec);
-        warnings.extend(path.map(|path| describe(format!("the path `{path}`"))));
+        for path in writers::taken_paths(state, old, spec) {
+            let text = describe(format!("the path `{path}`"));
+            if spec.task.host_binds().any(|bind| bind.source == path && bind.pins()) {
+                return Err(Failure::precondition(text));
+            }
+            warnings.push(text);
+        }
     }
     Ok(warnings)
 }

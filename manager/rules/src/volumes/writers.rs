@@ -214,16 +214,12 @@ pub(crate) fn taken_volume<'a>(
     spec.task.written_volumes().find(|name| is_new(name) && is_olds(name))
 }
 
-/// Like [`taken_volume`], for a path of the host.
-pub(crate) fn taken_path<'a>(
-    state: &State,
-    old: &Service,
-    spec: &'a ServiceSpec,
-) -> Option<&'a str> {
+/// Like [`taken_volume`], for the paths of the host.
+pub(crate) fn taken_paths<'a>(state: &State, old: &Service, spec: &'a ServiceSpec) -> Vec<&'a str> {
     let has = |spec: &ServiceSpec, path: &str| spec.task.written_paths().any(|own| own == path);
     let before = present_spec(state, spec);
-    let mut paths = spec.task.written_paths();
-    paths.find(|path| has(&old.spec, path) && !before.is_some_and(|before| has(before, path)))
+    let is_new = |path: &str| !before.is_some_and(|before| has(before, path));
+    spec.task.written_paths().filter(|path| has(&old.spec, path) && is_new(path)).collect()
 }
 
 fn present_spec<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
