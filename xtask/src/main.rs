@@ -467,7 +467,8 @@ fn check_with_compiler() -> Result<()> {
     run(&mut cargo(&lints))?;
     let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
     // rustdoc needs every crate checked. With the variables that `cargo clippy` sets, cargo takes
-    // what that has just made.
+    // what that has just made. An example gives the dependencies the features that they had there.
+    doc.args(["--lib", "--bins", "--example", "shim"]);
     let sysroot = commands::output(Command::new("rustc").args(["--print", "sysroot"]))?;
     doc.env("RUSTC_WORKSPACE_WRAPPER", Path::new(sysroot.trim()).join("bin/clippy-driver"));
     doc.env("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
