@@ -9,7 +9,7 @@ use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::VolumePolicy;
 use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Volume};
-use shoal_rules::orchestrator::ATTEMPTS_PER_PLACE;
+use shoal_rules::orchestrator::{ATTEMPTS_PER_PLACE, ended_badly};
 use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State, holds_node};
@@ -28,6 +28,10 @@ const ATTEMPTS_KEPT_MAX: u64 = 100;
 /// the successor from an interrupted update, and the first failures.
 const UPDATE_EVIDENCE_MAX: usize = 2 + ATTEMPTS_PER_PLACE;
 
+/// The newest ended tasks of a place among which the failed ones stay until a task runs there,
+/// however short the history is. The back-off is computed from their number.
+const FAILURES_KEPT: usize = 5;
+
 /// The leader's loop that deletes old tasks and removed services.
 #[derive(Debug, Default)]
 pub struct Reaper {
@@ -41,6 +45,7 @@ pub struct Reaper {
 pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
     let mut actions = Vec::new();
     let mut history: BTreeMap<(u64, Option<NodeId>), Vec<&Arc<Task>>> = BTreeMap::new();
+    let mut running = BTreeSet::new();
     let mut left = state.one_offs_of(service.id).count();
     for task in state.tasks_by_service(service.id) {
         let unwanted = service.pending_delete || task.desired == TaskState::Remove;
@@ -52,23 +57,27 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
             continue;
         }
         left += 1;
+        let place = (task.slot, task.node_id.filter(|_| task.slot == 0));
         if unwanted && task.desired < TaskState::Remove {
             actions.push(StoreAction::SetDesired { task_id: task.id, desired: TaskState::Remove });
         } else if ended {
-            let node = task.node_id.filter(|_| task.slot == 0);
-            history.entry((task.slot, node)).or_default().push(task);
+            history.entry(place).or_default().push(task);
+        } else if task.desired == TaskState::Running && task.status.state == TaskState::Running {
+            running.insert(place);
         }
     }
     let kept = history_max(state, service);
     let update = service.update_status.as_ref().filter(|update| update.state.is_moving());
-    for mut tasks in history.into_values() {
+    for (place, mut tasks) in history {
         tasks.sort_by_key(|task| std::cmp::Reverse((task.meta.created_at, task.id)));
         let mut evidence = 0;
-        for task in tasks.into_iter().skip(kept).rev() {
+        for (newer, task) in tasks.into_iter().enumerate().skip(kept).rev() {
+            let delays_retry =
+                newer < FAILURES_KEPT && ended_badly(task) && !running.contains(&place);
             let is_recent = update.is_some_and(|update| task.meta.updated_at >= update.started_at);
             if is_recent && evidence < UPDATE_EVIDENCE_MAX {
                 evidence += 1;
-            } else if !anonymous::is_holder(state, task) {
+            } else if !delays_retry && !anonymous::is_holder(state, task) {
                 actions.push(remove(task));
             }
         }

@@ -27,6 +27,7 @@ use inputs::{Inputs, ReplicaKey};
 pub use places::{is_current, probation_left};
 pub use ports::missed_port;
 pub use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
+pub use restart::ended_badly;
 use shoal_model::{NodeId, Service, ServiceMode, Task, TaskState};
 use shoal_store::State;
 use std::collections::BTreeMap;

@@ -98,6 +98,7 @@ fn has_ended(task: &Task) -> bool {
     task.status.state.is_terminal() && (ended_badly(task) || is_wanted(task))
 }
 
-pub(crate) const fn ended_badly(task: &Task) -> bool {
+/// Whether the task has failed, or could not be started.
+pub const fn ended_badly(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
 }

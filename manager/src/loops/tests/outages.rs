@@ -118,6 +118,15 @@ fn a_standby_that_is_rejected_is_tried_again_with_back_off() {
 }
 
 #[test]
+fn a_failing_task_backs_off_also_without_a_history() {
+    let mut world = World::new();
+    // Without a back-off, the loops would never come to rest.
+    play(&mut world, "node a\nhistory 0\nservice web 1\nsick web failed\nfail web.1\nwait 20");
+    play(&mut world, "well web\nwait 20\n= web.1@a");
+    assert_eq!(world.state.tasks().count(), 1);
+}
+
+#[test]
 fn scaling_down_keeps_the_replica_that_is_known_to_serve() {
     check(
         "node a
