@@ -95,6 +95,11 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
         "start-daemon" => test.cluster_mut().restart_daemon(host).await.unwrap(),
         "unplug" | "plug" => test.cluster().switch.set_cable(host, action == "plug").await.unwrap(),
         "find" => {}
+        // One more host, without a daemon.
+        "add" => {
+            let number = u8::try_from(test.cluster().state.hosts.len() + 1).unwrap();
+            test.cluster_mut().add_host(host, number).await.unwrap();
+        }
         // From now on, `kill` and `reboot` drop what the host has not synced.
         "disk" => test.cluster_mut().give_disk(host).await.unwrap(),
         "shrink" => on_small_disk(test, host, SMALL_DISK_BYTES).await,

@@ -3,6 +3,7 @@
 set -eE
 . "${BASH_SOURCE%/*}/checks.sh"
 . "${BASH_SOURCE%/*}/background.sh"
+. "${BASH_SOURCE%/*}/provider.sh"
 # Standard output and input belong to `host`.
 exec 8>&1 9<&0 >/dev/null </dev/null
 trap 'echo "${BASH_SOURCE##*/}:$LINENO: $BASH_COMMAND" >&2' ERR
