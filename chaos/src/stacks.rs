@@ -29,6 +29,7 @@ const OPTIONS: DeployOptions = DeployOptions {
     timeout_ms: None,
     canary: None,
     expires_after_ms: None,
+    ignore_existing_data: false,
 };
 
 /// The update of a failing edition is rolled back after this long.

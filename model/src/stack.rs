@@ -209,6 +209,9 @@ pub struct DeployOptions {
     /// has.
     #[serde(default, with = "Setting::<9, 761>")]
     pub expires_after_ms: Option<u64>,
+    /// The user accepts that services start without data that they have now.
+    #[serde(default, with = "Added::<10, 220>")]
+    pub ignore_existing_data: bool,
 }
 
 /// One service in a deployment.

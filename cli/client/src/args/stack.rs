@@ -250,9 +250,6 @@ pub(crate) struct DeployArgs {
     /// it with their images, secrets and a copy of their data
     #[arg(long, conflicts_with_all = ["canary", "expires", "detach"])]
     pub(crate) from_docker: bool,
-    /// Don't ask before starting without data that a node has, in Shoal or in Docker
-    #[arg(long)]
-    pub(crate) ignore_existing_data: bool,
     /// Print the log of each build while it runs, and not only if it fails
     #[arg(long, conflicts_with = "quiet")]
     pub(crate) verbose: bool,
@@ -270,6 +267,9 @@ pub(crate) struct WaitFlags {
     /// Remove the services, secrets and configs that the stack no longer has
     #[arg(long)]
     pub(crate) prune: bool,
+    /// Go on although a service would start without data that exists, in Shoal or in Docker
+    #[arg(long)]
+    pub(crate) ignore_existing_data: bool,
     /// Show what would change, and whether it fits; change nothing
     #[arg(long)]
     pub(crate) plan: bool,

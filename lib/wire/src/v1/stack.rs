@@ -234,6 +234,8 @@ objects! {
         /// Makes a new stack a preview, which the leader removes this long after its last
         /// deployment.
         expires_after_ms: Option<u64>,
+        /// Go on although services would start without data that they have now.
+        ignore_existing_data: bool,
     }
 
     /// A network that services of the stack use.

@@ -33,6 +33,7 @@ pub(super) const PRUNE: DeployOptions = DeployOptions {
     timeout_ms: None,
     canary: None,
     expires_after_ms: None,
+    ignore_existing_data: false,
 };
 
 #[test]

@@ -16,7 +16,7 @@ use std::io::IsTerminal as _;
 
 /// The check of an ordinary deployment.
 pub(super) async fn check(client: &Client, args: &DeployArgs, loaded: &Loaded) -> Result<()> {
-    if args.from_docker || args.ignore_existing_data {
+    if args.from_docker || args.wait.ignore_existing_data {
         return Ok(());
     }
     let ExistingData { found, silent_nodes } = find(client, loaded).await?;
@@ -87,7 +87,7 @@ pub(super) fn ask(args: &DeployArgs, lacking: &[String]) -> Result<()> {
     }
     let lines: String = lacking.iter().map(|line| format!("\n  {}", escaped(line))).collect();
     let text = format!("the stack would start without data that exists:{lines}");
-    if args.ignore_existing_data {
+    if args.wait.ignore_existing_data {
         warn(text);
         return Ok(());
     }

@@ -33,6 +33,7 @@ pub(super) fn options(flags: &WaitFlags) -> Result<DeployOptions> {
         timeout_ms: timeout.transpose()?.map(|ns| ns.unsigned_abs() / 1_000_000),
         canary: None,
         expires_after_ms: None,
+        ignore_existing_data: flags.ignore_existing_data,
     })
 }
 

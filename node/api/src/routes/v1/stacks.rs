@@ -214,7 +214,8 @@ async fn review(api: &Api, items: &[Item]) -> ApiResult<Vec<String>> {
 
 fn read_options(options: &wire::DeployOptions) -> DeployOptions {
     let wire::DeployOptions { prune, eager, timeout_ms, canary, expires_after_ms, .. } = *options;
-    DeployOptions { prune, eager, timeout_ms, canary, expires_after_ms }
+    let ignore_existing_data = options.ignore_existing_data;
+    DeployOptions { prune, eager, timeout_ms, canary, expires_after_ms, ignore_existing_data }
 }
 
 fn read_release(wire::Release { commit, branch, dirty, message }: wire::Release) -> Release {

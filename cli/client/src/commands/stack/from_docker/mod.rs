@@ -185,7 +185,7 @@ async fn take_data(
     let data = DataPlan::of(&loaded.stack, &after, volumes)?;
     data.check_against(shown, &after)?;
     for line in data.left_behind.iter().filter(|line| !shown.left_behind.contains(line)) {
-        if !args.ignore_existing_data {
+        if !args.wait.ignore_existing_data {
             return Err(CliError::Refused(format!(
                 "the stop has shown data that the stack would lack: {line}. Or add --ignore-existing-data"
             )));
