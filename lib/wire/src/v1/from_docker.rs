@@ -26,7 +26,7 @@ pub const TAKE_IMAGE: Endpoint<TakenImage, (), DockerImage> = Endpoint::new(
 pub const READ_SECRET: Endpoint<SecretContent, (), SecretPlace> = Endpoint::new(
     Method::Post,
     "/docker-projects/{name}/secret",
-    "Reads a secret or a config in a running container of a project.",
+    "Reads a secret or a config of a Swarm.",
 );
 pub const STEP: Endpoint<(), (), MoveStep> = Endpoint::new(
     Method::Post,
@@ -51,6 +51,10 @@ words! {
     /// starts them. `hand_over` notes that the newest data is Shoal's from now on. `resume` starts
     /// what was saved, and drops the note.
     pub enum MoveAction { Save = "save", Stop = "stop", HandOver = "hand_over", Resume = "resume" }
+
+    /// `task` is a file in a running container. The other two are objects that a manager of the
+    /// Swarm has. For a `secret`, it runs a service for a moment.
+    pub enum SecretSource { Task = "task", Secret = "secret", Config = "config" }
 
     /// Where data was found: in a folder, such as that of a Docker volume, or in a local volume of
     /// Shoal. A `stamped_volume` is or was a volume of a cluster.
@@ -107,6 +111,9 @@ objects! {
         containers: Vec<DockerContainer>,
         /// Only a manager of the Swarm knows them.
         services: Vec<SwarmService>,
+        /// The names of all the Swarm's secrets, which also only a manager knows.
+        secrets: Vec<String>,
+        configs: Vec<String>,
         /// The file that the step `save` has written.
         saved_in: Option<String>,
         /// The step `hand_over` was taken, and no container has started since.
@@ -131,6 +138,8 @@ objects! {
         /// Docker no longer has it.
         removed: bool,
         started_at: String,
+        /// 0 while it runs.
+        exit_code: i64,
         hostname: String,
         image: String,
         #[serde(rename = "ImageID")]
@@ -177,10 +186,17 @@ objects! {
     /// What a service needs to run exactly that image.
     pub struct TakenImage { digest: String, os: String, architecture: String }
 
-    /// A file in a running container.
-    pub struct SecretPlace { node: String, container: String, path: String }
+    /// Where a secret or a config can be read.
+    pub struct SecretPlace {
+        node: String,
+        source: SecretSource,
+        /// Only for the source `task`.
+        container: String,
+        /// The path in that container, or else the name in the Swarm.
+        name: String,
+    }
 
-    /// The bytes of such a file.
+    /// The bytes of a secret or a config.
     pub struct SecretContent { data: Base64 }
 
     /// One step of a move on one node.

@@ -31,7 +31,7 @@ answers! {
         host_config: HostConfig,
         mounts: Vec<Mount>,
     }
-    RunState { running: bool, pid: u32, started_at: String }
+    RunState { running: bool, pid: u32, started_at: String, exit_code: i64 }
     ContainerConfig { hostname: String, image: String, labels: Labels, stop_timeout: Option<i64> }
     HostConfig { restart_policy: RestartPolicy }
     RestartPolicy { name: String, maximum_retry_count: i64 }

@@ -159,6 +159,7 @@ impl Project {
             was_running: state.running,
             removed: false,
             started_at: state.started_at,
+            exit_code: state.exit_code,
             hostname: config.hostname,
             image: config.image,
             image_id: image,

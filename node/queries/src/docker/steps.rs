@@ -75,7 +75,7 @@ pub(super) async fn read_secret(
     }
     let root = format!("/proc/{}/root", found.state.pid);
     shoal_spawn::blocking(move || {
-        let path = Path::new(&place.path);
+        let path = Path::new(&place.name);
         let read = shoal_tree::Root::open(Path::new(&root))
             .and_then(|root| root.read(path, SECRET_BYTES_MAX))
             .and_then(|data| data.ok_or_else(|| io::ErrorKind::NotFound.into()));

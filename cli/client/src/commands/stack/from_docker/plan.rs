@@ -11,7 +11,7 @@ use shoal_model::secret::SecretKind;
 use shoal_wire::docker::secret::SecretSpec;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::docker::value::Base64;
-use shoal_wire::v1::from_docker::{DockerImage, DockerSurvey, SecretPlace};
+use shoal_wire::v1::from_docker::{DockerImage, DockerSurvey, SecretPlace, SecretSource};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A node keeps an image both packed and unpacked.
@@ -120,7 +120,8 @@ pub(super) fn secrets(
             Some(SecretPlace {
                 node: node.node_id.clone(),
                 container: task.id.clone(),
-                path: path.clone(),
+                source: SecretSource::Task,
+                name: path.clone(),
             })
         });
         let (kind, name) = (noun(secret), &secret.name);
