@@ -79,6 +79,8 @@ impl<'a> Worker<'a> {
             shortage: None,
             missing_bind: None,
             is_copy_damaged: false,
+            copy_serial: None,
+            newer_copy: None,
         }
     }
 

@@ -90,6 +90,7 @@ fn volume_step(state: &State, stored: &Volume) -> Option<StoreAction> {
         fate: Fate::Discard,
         aside_as: None,
         replaced_at: None,
+        copy_snapshot: None,
     });
     // What a move has left behind is only a copy of the present data.
     let moved = status.former.iter_mut().filter(|former| former.fate == Fate::KeepUntilRun);

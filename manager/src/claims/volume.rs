@@ -51,6 +51,7 @@ pub(crate) struct CheckedReport {
     pub(crate) shortage: Option<Shortage>,
     pub(crate) missing_bind: Option<String>,
     pub(crate) is_copy_damaged: bool,
+    pub(crate) newer_copy: Option<NodeId>,
 }
 
 /// The latest reports of one node.
@@ -92,35 +93,26 @@ fn checked_report(
     report: VolumeReport,
     now: Timestamp,
 ) -> CheckedReport {
+    let stored = volume.status.copies.iter().find(|copy| copy.node_id == sender);
+    let copy = stored.map(|stored| standby_copy(state, volume, stored, &report, now));
     let VolumeReport {
         volume_id: _,
         epoch,
         held,
-        copy_age,
-        copy_problem,
+        copy_age: _,
+        copy_problem: _,
         operation,
         former,
-        copy_snapshots,
+        copy_snapshots: _,
         rehearsal,
         shortage,
-        copy_epoch,
+        copy_epoch: _,
         missing_bind,
         is_copy_damaged,
+        copy_serial: _,
+        newer_copy,
     } = report;
     let status = &volume.status;
-    let is_replaced = copy_epoch.is_some_and(|epoch| epoch < status.history_first_epoch);
-    let copy_age = copy_age.filter(|_| !is_replaced);
-    let copy = status.copies.iter().find(|copy| copy.node_id == sender).map(|stored| {
-        let as_of = copy_age.and_then(|age| copy_time(volume, stored, age, now));
-        let is_stored = as_of.is_some() && state.feature_level() >= level::V0_2;
-        let snapshots = copy_snapshots.into_iter().take(SNAPSHOTS_MAX).filter(|_| is_stored);
-        StandbyCopy {
-            node_id: sender,
-            as_of,
-            problem: standby_problem(copy_problem.as_deref(), is_copy_damaged),
-            snapshots: snapshots.collect(),
-        }
-    });
     let operation = operation.and_then(|(id, progress)| {
         let own = status.operation.as_ref().filter(|operation| operation.id == id)?;
         let is_target = own.target == sender;
@@ -149,6 +141,33 @@ fn checked_report(
         shortage,
         missing_bind: missing_bind.filter(|path| status.binds.contains(path)),
         is_copy_damaged,
+        newer_copy: newer_copy.filter(|id| status.copies.iter().any(|copy| copy.node_id == *id)),
+    }
+}
+
+fn standby_copy(
+    state: &State,
+    volume: &Volume,
+    stored: &StandbyCopy,
+    report: &VolumeReport,
+    now: Timestamp,
+) -> StandbyCopy {
+    let has_v0_3 = state.feature_level() >= level::V0_3;
+    let serial = report.copy_serial.filter(|serial| has_v0_3 && serial.epoch <= EPOCH_MAX);
+    // A standby whose disk has gone back no longer has the copy of the stored time.
+    let known = stored.as_of.filter(|_| serial >= stored.serial);
+    let is_replaced =
+        report.copy_epoch.is_some_and(|epoch| epoch < volume.status.history_first_epoch);
+    let age = report.copy_age.filter(|_| !is_replaced);
+    let as_of = age.and_then(|age| copy_time(volume, known, age, now));
+    let is_stored = as_of.is_some() && state.feature_level() >= level::V0_2;
+    let snapshots = report.copy_snapshots.iter().take(SNAPSHOTS_MAX).filter(|_| is_stored);
+    StandbyCopy {
+        node_id: stored.node_id,
+        as_of,
+        problem: standby_problem(report.copy_problem.as_deref(), report.is_copy_damaged),
+        snapshots: snapshots.copied().collect(),
+        serial,
     }
 }
 
@@ -237,7 +256,7 @@ fn check_verdict(CheckVerdict { share, damage }: CheckVerdict) -> CheckVerdict {
 /// replaced since.
 fn copy_time(
     volume: &Volume,
-    stored: &StandbyCopy,
+    stored: Option<Timestamp>,
     age: Duration,
     now: Timestamp,
 ) -> Option<Timestamp> {
@@ -250,7 +269,7 @@ fn copy_time(
     // After a restart a node knows only its last transfer, not that the volume has been idle since.
     // A stored time in the future is from a clock that was wrong.
     let stays = |it: &Timestamp| as_of.since(*it) < step && *it <= now;
-    Some(stored.as_of.filter(stays).unwrap_or(as_of))
+    Some(stored.filter(stays).unwrap_or(as_of))
 }
 
 fn error(ReportedError { message }: ReportedError) -> ReportedError {
@@ -278,8 +297,13 @@ mod tests {
             bytes_per_second_max: None,
             failover_within: None,
         });
-        let copy =
-            StandbyCopy { node_id: standby, as_of: None, problem: None, snapshots: Vec::new() };
+        let copy = StandbyCopy {
+            node_id: standby,
+            as_of: None,
+            problem: None,
+            snapshots: Vec::new(),
+            serial: None,
+        };
         volume.status.copies.push(copy);
         volume.status.history_first_epoch = 3;
         let counts = |copy_epoch| {
@@ -297,6 +321,8 @@ mod tests {
                 missing_bind: None,
                 is_copy_damaged: false,
                 copy_epoch,
+                copy_serial: None,
+                newer_copy: None,
             };
             let now = Timestamp::from_unix(Duration::from_secs(1_000));
             checked_report(&State::new(), &volume, standby, report, now)

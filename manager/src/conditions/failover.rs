@@ -77,14 +77,14 @@ fn split_copies(
 }
 
 /// A volume is expected to be unable to fail over during an operation and before its first copy is
-/// whole, so that is not reported.
+/// whole, so that is not reported. A holder that was put back has a condition of its own.
 fn not_armed(
     inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
     command: &Sentence,
 ) -> Option<Finding> {
-    volume.failover_within()?;
+    volume.failover_within().filter(|_| volume.newer_copy().is_none())?;
     let is_in_use = !inputs.state.volume_claimants(volume).is_empty();
     if !is_in_use || volume.status.operation.is_some() || volume.whole_copies().next().is_none() {
         return None;

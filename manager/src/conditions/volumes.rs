@@ -101,7 +101,7 @@ fn late_copies(
     volume: &Volume,
     (what, command): (&Sentence, &Sentence),
 ) -> Option<Finding> {
-    let policy = volume.policy.copies.as_ref()?;
+    let policy = volume.policy.copies.as_ref().filter(|_| volume.newer_copy().is_none())?;
     let status = &volume.status;
     let age_max = policy.every.saturating_mul(COPY_PERIODS_MAX).max(COPY_AGE_MIN);
     let recent = sound_copies(volume).filter(|(_, at)| inputs.now.since(*at) <= age_max).count();

@@ -4,7 +4,7 @@
 //! stamps: the cluster's state was restored from a backup, or a machine has left and joined as a
 //! new node. See docs/explanations/volumes.md.
 
-use crate::VolumeId;
+use crate::{NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -42,6 +42,9 @@ pub enum Doubt {
     /// The recovered state did not have the volume, and the record was made from a stamp. Only the
     /// operator confirms it.
     Unknown,
+    /// The holder's disk has gone back, and this standby has newer data. That lasts until the
+    /// operator chooses, or the newer disk returns. This needs feature level 10.
+    PutBack(NodeId),
 }
 
 /// The tasks that a node neither starts nor stops for the leader, whether its assignments list them

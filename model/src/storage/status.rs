@@ -150,6 +150,26 @@ pub struct StandbyCopy {
     /// volumes are of one instant if, and only if, their ids are equal.
     #[serde(default, with = "Added::<9, 6>")]
     pub snapshots: Vec<u128>,
+    /// That of the transfer which has brought the copy.
+    #[serde(default, with = "Added::<10, 290>")]
+    pub serial: Option<Serial>,
+}
+
+/// The number of a transfer to one standby. The holder notes it on its disk first, so a standby
+/// can have a greater one only if that disk has gone back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Serial {
+    pub epoch: u64,
+    /// The first transfer of an epoch has 1.
+    pub number: u64,
+}
+
+impl Serial {
+    /// The serial of the transfer after this one.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self { number: self.number.saturating_add(1), ..self }
+    }
 }
 
 /// The backups of a volume, or of the cluster's state.
@@ -401,6 +421,9 @@ pub struct FormerData {
     /// is of one instant.
     #[serde(default, with = "Added::<9, 13>")]
     pub replaced_at: Option<Timestamp>,
+    /// The data is this snapshot of the node's standby copy, which was newer than the holder's.
+    #[serde(default, with = "Added::<10, 291>")]
+    pub copy_snapshot: Option<u128>,
 }
 
 /// What becomes of [`FormerData`].

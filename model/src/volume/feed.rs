@@ -16,7 +16,7 @@ use crate::storage::checks::CheckVerdict;
 use crate::storage::found::FoundData;
 use crate::storage::policy::Repository;
 use crate::storage::rehearsal::RehearsalOutcome;
-use crate::storage::status::{Layout, MadeBackup, Shortage};
+use crate::storage::status::{Layout, MadeBackup, Serial, Shortage};
 use crate::{NodeId, OperationId, Task, Version, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -157,6 +157,12 @@ pub struct VolumeReport {
     /// From a node with a standby copy: a part of it can't be read.
     #[serde(default, with = "Added::<9, 938>")]
     pub is_copy_damaged: bool,
+    /// From a node with a standby copy: the serial of the transfer that has brought it.
+    #[serde(default, with = "Added::<10, 292>")]
+    pub copy_serial: Option<Serial>,
+    /// From the holder: a standby that has had a transfer of which the holder's disk knows nothing.
+    #[serde(default, with = "Added::<10, 293>")]
+    pub newer_copy: Option<NodeId>,
 }
 
 /// The holder's part of a [`VolumeReport`].

@@ -203,6 +203,14 @@ impl Volume {
         self.status.doubt.is_some() && !is_stopping
     }
 
+    /// The standby that has newer data than the holder, until the operator has chosen between them.
+    pub const fn newer_copy(&self) -> Option<NodeId> {
+        match self.status.doubt {
+            Some(found::Doubt::PutBack(standby)) => Some(standby),
+            _ => None,
+        }
+    }
+
     /// The epoch that the switch of its operation starts.
     pub fn next_epoch(&self) -> u64 {
         let named = self.status.operation.as_ref().and_then(|operation| operation.next_epoch);

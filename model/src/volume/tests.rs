@@ -54,12 +54,23 @@ fn the_next_epoch_is_above_the_present_one_whatever_the_operation_names() {
 #[test]
 fn only_a_whole_copy_counts_for_a_failover_and_every_node_with_data_is_a_guest() {
     let mut volume = moving(Step::Staging, |_| {});
-    let copy =
-        |id, as_of| StandbyCopy { node_id: node(id), as_of, problem: None, snapshots: Vec::new() };
+    let copy = |id, as_of| StandbyCopy {
+        node_id: node(id),
+        as_of,
+        problem: None,
+        snapshots: Vec::new(),
+        serial: None,
+    };
     volume.status.copies = vec![copy(3, None), copy(4, Some(Timestamp(7)))];
     let (node_id, fate) = (node(5), Fate::Keep);
-    volume.status.former =
-        vec![FormerData { node_id, epoch: 1, fate, aside_as: None, replaced_at: None }];
+    volume.status.former = vec![FormerData {
+        node_id,
+        epoch: 1,
+        fate,
+        aside_as: None,
+        replaced_at: None,
+        copy_snapshot: None,
+    }];
     assert_eq!(Vec::from_iter(volume.whole_copies()), [(node(4), Timestamp(7))]);
     assert_eq!([2, 3, 4].map(|id| volume.whole_copy_on(node(id)).is_some()), [false, false, true]);
     assert_eq!(Vec::from_iter(volume.guests()), [2, 3, 4, 5].map(node));
@@ -73,6 +84,7 @@ fn a_sound_copy_ranks_above_a_damaged_one_and_then_the_newer_wins() {
         as_of: Some(Timestamp(at)),
         problem: None,
         snapshots: Vec::new(),
+        serial: None,
     };
     volume.status.copies = [(3, 9), (4, 7), (5, 8)].map(copy).to_vec();
     volume.status.damaged_copies = vec![node(3)];

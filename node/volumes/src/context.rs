@@ -9,6 +9,7 @@ use shoal_model::error::{ReportedError, printable};
 use shoal_model::rpc::Method;
 use shoal_model::volume::Volume;
 use shoal_model::volume::feed::{Held, VolumeOrder, VolumeReport};
+use shoal_model::volume::status::Serial;
 use shoal_model::{NodeId, OperationId, VolumeId};
 use shoal_transport::{Connector, Expect, RpcStream, StreamError};
 use std::collections::BTreeMap;
@@ -36,6 +37,16 @@ pub(crate) struct Noted {
     /// that they are gone.
     pub(crate) is_data_unknown: bool,
     pub(crate) is_copy_unknown: bool,
+}
+
+/// What a standby says about its copy. The default says that it has none.
+#[derive(Debug, Default)]
+pub(crate) struct CopyReport {
+    pub(crate) moment: Option<Instant>,
+    pub(crate) epoch: Option<u64>,
+    pub(crate) serial: Option<Serial>,
+    /// The newest first.
+    pub(crate) snapshots: Vec<u128>,
 }
 
 /// One epoch of one volume on this node. All its jobs are dropped when the epoch or the order ends.
@@ -78,12 +89,16 @@ impl Context {
         self.note(|noted| change(&mut noted.report));
     }
 
-    /// Reports the moment and the epoch of this node's newest whole standby copy, and the ids of
-    /// its snapshots, the newest first.
-    pub fn report_copy(&self, moment: Option<Instant>, epoch: Option<u64>, snapshots: Vec<u128>) {
+    /// Reports this node's newest whole standby copy.
+    pub(crate) fn report_copy(&self, copy: CopyReport) {
+        let is_holder = self.order.borrow().volume.node_id == self.node_id;
+        let CopyReport { moment, epoch, serial, snapshots } = copy;
         self.note(|noted| {
             noted.copied_at = moment;
             noted.report.is_copy_damaged &= moment.is_some();
+            if !is_holder {
+                noted.report.copy_serial = serial;
+            }
             noted.report.copy_epoch = epoch;
             noted.report.copy_snapshots = snapshots;
             noted.is_copy_unknown = false;
@@ -139,11 +154,6 @@ impl Context {
         let peer = self.order.borrow().peers.iter().find(|peer| peer.node_id == node_id).cloned();
         let unavailable = |why: &str| VolumeError::Unavailable(format!("node `{node_id}` {why}"));
         let peer = peer.ok_or_else(|| unavailable("has no known address"))?;
-        if method == Method::VolumeSnapshot {
-            // Before any snapshot is sent, the volume is marked, so that after a reboot it stays
-            // closed until a manager confirms it.
-            self.engine.volume_confirm(&self.volume().name).await?;
-        }
         let opening = async {
             let expect = Expect::Node(node_id, peer.key);
             let mut stream = self.peers.open(peer.addr, expect, method).await?;

@@ -1,6 +1,7 @@
 //! Sets the data of earlier epochs aside, and removes it when the leader says so.
 
 use crate::context::Context;
+use crate::copies;
 use crate::error::Result;
 use crate::orders::is_former_data;
 use futures_util::FutureExt as _;
@@ -90,6 +91,13 @@ async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Resu
     let staged = context.engine.volume_staged().await?;
     if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(stamp)) {
         return Ok(Some(context.engine.volume_set_staged_aside(staged.operation).await?));
+    }
+    if let Some(snapshot) = former.copy_snapshot {
+        // Once the leader knows the name, the copy is that of the new data.
+        return match former.aside_as {
+            Some(_) => Ok(None),
+            None => copies::set_aside(context, stamp, snapshot).await,
+        };
     }
     let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
     let is_that_data = if volume.status.is_discarded && former.epoch == 1 {

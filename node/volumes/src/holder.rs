@@ -5,7 +5,7 @@ use crate::error::{Result, VolumeError};
 use crate::holdings::Holdings;
 use crate::jobs::Retries;
 use crate::orders::{Guard, is_present_data};
-use crate::{backup, former, images, moving};
+use crate::{backup, copies, former, images, moving};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_engine::{Gate, LocalVolume};
@@ -139,7 +139,7 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
     );
 }
 
-/// The local volume, if it has the data of this epoch.
+/// The local volume, if it has the data of this epoch and no standby has newer.
 async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
     let volume = context.volume();
     let stamp = context.stamp;
@@ -153,6 +153,12 @@ async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
         return Ok(None);
     }
     context.engine.volume_stamp(&volume.name, stamp).await?;
+    let newer_copy = copies::find_newer(context, &local.home).await?;
+    context.report(|report| report.newer_copy = newer_copy);
+    if newer_copy.is_some() {
+        context.engine.volume_gate(&volume.name, Gate::Closed).await?;
+        return Ok(None);
+    }
     Ok(Some(local))
 }
 

@@ -29,6 +29,7 @@
 //! * Data is reported as present only once it is complete and synced.
 //! * Data that is replaced is first renamed, and is removed only when the leader orders it. Apart
 //!   from that, the node deletes only data that it has staged itself.
+//! * A standby copy is never replaced by data from a disk that has gone back since it was sent.
 //! * restic and `btrfs receive` run in a sandbox.
 
 mod adoption;

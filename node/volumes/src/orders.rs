@@ -6,10 +6,10 @@
 use shoal_engine::{Gate, Stamp};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::VolumeOrder;
-use shoal_model::volume::status::FormerData;
+use shoal_model::volume::status::{FormerData, Serial};
 use shoal_model::volume::{DataSource, Fate, Operation, Step};
 use shoal_model::{NodeId, OperationId, Volume};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What the order demands of the containers on the volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +75,36 @@ pub fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool {
         has_copy(order, own)
             && source != Some(&DataSource::Copy)
             && order.volume.status.doubt.is_none()
+            && !must_set_copy_aside(&order.volume, own)
     }
+}
+
+/// Whether the standby copy of the node `own` is former data that is not set aside yet.
+pub fn must_set_copy_aside(volume: &Volume, own: NodeId) -> bool {
+    let mut own = volume.status.former.iter().filter(|former| former.node_id == own);
+    own.any(|former| former.copy_snapshot.is_some() && former.aside_as.is_none())
+}
+
+/// The id under which a standby copy is staged while it is being set aside.
+pub(crate) fn copy_staging(volume: &Volume) -> OperationId {
+    OperationId::from_bits(volume.id.bits())
+}
+
+/// The serial of the holder's next transfer to a standby. The holder's disk has `noted` the last
+/// one, and the standby's copy is from the transfer `received`. `None`: that copy is newer than
+/// the holder's data, and must stay.
+pub fn next_serial(epoch: u64, noted: Option<Serial>, received: Option<Serial>) -> Option<Serial> {
+    let last = noted.max(Some(Serial { epoch, number: 0 }));
+    last.filter(|_| received <= last).map(Serial::next)
+}
+
+/// The standby with the newest of the copies that, by the record, are newer than the holder's data.
+/// `noted` has the last transfer to each standby that the holder's disk knows of.
+pub fn newer_copy(volume: &Volume, noted: &BTreeMap<NodeId, Serial>) -> Option<NodeId> {
+    let newer = volume.status.copies.iter().filter(|copy| {
+        next_serial(volume.epoch, noted.get(&copy.node_id).copied(), copy.serial).is_none()
+    });
+    newer.map(|copy| copy.node_id).max_by_key(|id| volume.copy_rank(*id))
 }
 
 /// Whether the holder's local volume of that name, whose stamp is `found`, is the data of the
@@ -121,6 +150,7 @@ pub fn needs_staged(
 ) -> bool {
     let is_of = |epoch| sealed == Some(Stamp { volume_id: volume.id, epoch });
     volume.status.operation.as_ref().is_some_and(|current| current.id == operation)
+        || (operation == copy_staging(volume) && must_set_copy_aside(volume, own))
         || (volume.node_id == own && is_of(volume.epoch))
         || volume.status.former.iter().any(|former| former.node_id == own && is_of(former.epoch))
 }
@@ -136,4 +166,30 @@ pub fn guarded_names(orders: &[VolumeOrder], own: NodeId) -> BTreeSet<String> {
 
 fn is_activating(volume: &Volume) -> bool {
     volume.status.operation.as_ref().is_some_and(|operation| operation.step == Step::Activating)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_holder_sends_only_to_a_standby_whose_last_transfer_it_knows() {
+        let serial = |(epoch, number)| Serial { epoch, number };
+        let cases = [
+            (None, None, Some((2, 1))),
+            (Some((2, 5)), Some((2, 5)), Some((2, 6))),
+            // Transfers have failed, or the standby was put back.
+            (Some((2, 5)), Some((2, 1)), Some((2, 6))),
+            // The copy is from before an operation.
+            (Some((1, 3)), Some((1, 9)), Some((2, 1))),
+            // Only the managers were put back.
+            (Some((3, 5)), Some((3, 5)), Some((3, 6))),
+            (Some((2, 5)), Some((2, 6)), None),
+            (None, Some((2, 1)), None),
+            (Some((2, 5)), Some((3, 1)), None),
+        ];
+        for (noted, received, next) in cases {
+            assert_eq!(next_serial(2, noted.map(serial), received.map(serial)), next.map(serial));
+        }
+    }
 }

@@ -259,6 +259,8 @@ impl Crew {
             shortage: None,
             missing_bind: None,
             is_copy_damaged: false,
+            copy_serial: None,
+            newer_copy: None,
         };
         let noted = Noted {
             report,

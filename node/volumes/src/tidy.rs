@@ -5,7 +5,7 @@ use crate::copies::Forgetter;
 use crate::error::Result;
 use crate::feed::Orders;
 use crate::jobs::Retries;
-use crate::orders::needs_staged;
+use crate::orders::{must_set_copy_aside, needs_staged};
 use shoal_engine::EngineHandle;
 use shoal_model::NodeId;
 use tokio::sync::watch;
@@ -60,6 +60,7 @@ impl Tidy {
         let volumes = orders.volumes.iter().map(|order| &order.volume);
         let copied = volumes.filter(|volume| {
             volume.status.copies.iter().any(|copy| copy.node_id == self.own)
+                || must_set_copy_aside(volume, self.own)
                 || volume
                     .status
                     .operation

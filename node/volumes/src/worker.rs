@@ -1,6 +1,6 @@
 //! All jobs for one epoch of one volume.
 
-use crate::context::Context;
+use crate::context::{Context, CopyReport};
 use crate::holdings::Holdings;
 use crate::orders::{expects, has_copy, staging};
 use crate::rehearsal::Rehearser;
@@ -65,7 +65,7 @@ async fn keep_copy(context: &Context, has_copy: bool) {
     if has_copy {
         match copies::keep(context).await {}
     }
-    context.report_copy(None, None, Vec::new());
+    context.report_copy(CopyReport::default());
     if context.volume().node_id != context.node_id {
         context.report(|report| report.shortage = None);
     }

@@ -69,6 +69,8 @@ fn false_report() -> VolumeReport {
         shortage: None,
         missing_bind: None,
         is_copy_damaged: false,
+        copy_serial: None,
+        newer_copy: None,
     }
 }
 

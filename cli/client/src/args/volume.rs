@@ -88,7 +88,7 @@ pub(crate) enum VolumeCommand {
     /// Set a volume's snapshots, its standby copies on other nodes, its failover, and how its tasks
     /// use it
     Update(UpdateArgs),
-    /// Go on with a standby copy, after the volume's node is lost
+    /// Go on with a standby copy, after the volume's node is lost or was put back to a snapshot
     Failover(ReplaceArgs),
     /// Make data on a node's disk the volume; its present data is set aside
     Adopt(AdoptArgs),

@@ -177,7 +177,8 @@ fn data_beside(
     let found = if is_in_use {
         let mut strays =
             stamps::strays(state, node).filter(|found| stamps::epoch_of(mate, found).is_some());
-        let is_doubted = mate.node_id == node.id && !stamps::conflicts(state, mate).is_empty();
+        let is_doubted = mate.node_id == node.id
+            && (mate.newer_copy().is_some() || !stamps::conflicts(state, mate).is_empty());
         (is_doubted || strays.any(|found| found.name == mate.name)).then(|| mate.name.clone())
     } else {
         set_aside_with(volume, adopted, mate, node.id)

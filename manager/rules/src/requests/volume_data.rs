@@ -156,6 +156,9 @@ pub(super) fn check_stamps(
     let is_accepted = match request.source {
         // A move loses nothing, but needs a holder that the leader can trust.
         DataSource::Holder => volume.status.doubt.is_none(),
+        DataSource::Copy if volume.newer_copy().is_some() => {
+            request.force || stamps::conflicts(state, volume).is_empty()
+        }
         DataSource::Local(_) => {
             request.force || request.holder_is_off || stamps::awaited(state).next().is_none()
         }
@@ -210,7 +213,7 @@ pub(super) fn check_holder(
 ) -> Result<bool, ReplaceError> {
     let node = state.node_name(volume.node_id);
     let name = &volume.name;
-    let lacks_data = is_missing || volume.status.awaits_data;
+    let lacks_data = is_missing || volume.status.awaits_data || volume.newer_copy().is_some();
     if let Some(warning) = stamps::warning(state, volume)
         .filter(|_| request.source == DataSource::Holder && volume.is_closed())
     {
@@ -260,10 +263,7 @@ fn choose_target(
         check_storage(state, volume, node)?;
         match request.source {
             DataSource::Holder if node.id != volume.node_id => {
-                let along = companions
-                    .iter()
-                    .copied()
-                    .filter(|companion| companion.node_id == volume.node_id);
+                let along = companions.iter().copied().filter(|it| it.node_id == volume.node_id);
                 along.chain([volume]).try_for_each(|it| {
                     check_storage(state, it, node)?;
                     check_tasks(state, it, node).and(check_apart(state, it, node))
@@ -308,6 +308,7 @@ fn choose_target(
         let can_get_data = !(lacks_programs && matches!(request.source, DataSource::Backup { .. }));
         let fit = (
             can_get_data,
+            request.source == DataSource::Copy && volume.newer_copy() == Some(node.id),
             is_whole,
             is_sound,
             check_tasks(state, volume, node).is_ok(),

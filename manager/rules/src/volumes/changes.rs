@@ -186,6 +186,8 @@ pub fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> {
     let name = &volume.name;
     if volume.policy.backup.is_none() {
         Some(format!("it has no repository: name one with `shoal volume backup {name} --to URL`"))
+    } else if volume.newer_copy().is_some() {
+        Some("a standby has newer data than its node: see `shoal status`".to_owned())
     } else if volume.status.doubt.is_some() {
         Some("the cluster was recovered, and its node may not have the newest data: see `shoal status`".to_owned())
     } else if volume.status.awaits_data {

@@ -98,6 +98,9 @@ pub enum NoFailover {
         node: String,
     },
     DataMissing,
+    PutBack {
+        name: String,
+    },
 }
 
 impl ToSentence for NoFailover {
@@ -175,6 +178,10 @@ impl ToSentence for NoFailover {
                 path = Sentence::unmarked(path),
                 node = Sentence::public(node)
             ),
+            Self::PutBack { name } => sentence!(
+                "you have yet to choose which data of volume `{name}` counts; see `shoal status`",
+                name = Sentence::name(name)
+            ),
             Self::DataMissing => Sentence::public(
                 "its node has lost the data but still answers, so use `shoal volume failover`",
             ),
@@ -235,7 +242,8 @@ pub fn plan<'a>(
         if member.node_id == node.id && is_alone {
             continue;
         }
-        let can_move = !is_holder_lost && is_alone && member.id != volume.id;
+        let can_move =
+            !is_holder_lost && is_alone && member.id != volume.id && member.newer_copy().is_none();
         match part(state, member, (volume.node_id, node), can_move) {
             Ok(part) => failover.parts.push(part),
             Err(flaw) => failover.flaws.push(flaw),
@@ -399,6 +407,9 @@ fn check_part(state: &State, part: &Part<'_>, due: Timestamp) -> Result<(), NoFa
     let name = &part.volume.name;
     if volume.status.operation.is_some() {
         return Err(NoFailover::Busy { name: name.clone() });
+    }
+    if volume.newer_copy().is_some() {
+        return Err(NoFailover::PutBack { name: name.clone() });
     }
     let Some(within) = volume.failover_within() else {
         if !volume.policy.apart {

@@ -13,6 +13,7 @@
 //! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
 //! * `rehearsal`: what a rehearsal consists of, and which node does it.
 //! * `stamps`: where the disks know more than the records.
+//! * `put_back`: what becomes of a standby copy that is newer than its holder's data.
 //! * `stranded`: what it means for data that its node is down.
 //! * `orders`: what a node is told.
 
@@ -27,6 +28,7 @@ pub mod nested;
 pub mod orders;
 pub mod placement;
 pub mod protection;
+pub mod put_back;
 pub mod rehearsal;
 pub mod restore;
 pub mod restore_target;

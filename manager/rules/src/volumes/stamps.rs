@@ -67,9 +67,11 @@ pub(crate) fn awaited(state: &State) -> impl Iterator<Item = &Node> {
 
 /// An epoch above all that the disks have of the volume, if the next one of its record is not.
 pub(crate) fn next_epoch(state: &State, volume: &Volume) -> Option<u64> {
+    let copied = volume.status.copies.iter().filter_map(|copy| Some(copy.serial?.epoch));
     let newest = conflicts(state, volume)
         .into_iter()
         .filter_map(|(_, found)| epoch_of(volume, found))
+        .chain(copied)
         .max()?;
     (newest > volume.epoch).then_some(newest + 1)
 }
@@ -130,6 +132,7 @@ pub fn warning(state: &State, volume: &Volume) -> Option<Warning> {
         });
     }
     let (reason, fix) = match volume.status.doubt? {
+        Doubt::PutBack(standby) => return Some(put_back(state, volume, standby)),
         Doubt::Unknown => (
             format!("{holder} has volume `{name}`, which the recovered state did not know"),
             format!(
@@ -153,6 +156,31 @@ pub fn warning(state: &State, volume: &Volume) -> Option<Warning> {
         }
     };
     Some(Warning { reason, fix, is_conflict: false })
+}
+
+fn put_back(state: &State, volume: &Volume, standby: NodeId) -> Warning {
+    let argument = arguments::volume(state, volume);
+    let adoption = format!("with the older data by `shoal volume adopt {argument}`");
+    let as_of = volume.whole_copy_on(standby).and_then(|copy| copy.as_of);
+    let fix = match state.node(standby).zip(as_of) {
+        Some((node, as_of)) => format!(
+            "go on with that copy of {} by `shoal volume failover {argument} --node {}`, or \
+             {adoption}; the other is set aside",
+            as_of.format("%F %T UTC"),
+            arguments::node(state, node)
+        ),
+        None => {
+            format!("the cluster can't use that copy now, so restore a backup, or go on {adoption}")
+        }
+    };
+    let reason = format!(
+        "the disk of {} has gone back, as to a snapshot, and the standby copy of volume `{}` on {} \
+         is newer",
+        state.node_in_words(volume.node_id),
+        volume.name,
+        state.node_in_words(standby)
+    );
+    Warning { reason, fix, is_conflict: true }
 }
 
 /// The tasks that the node must leave as they are.

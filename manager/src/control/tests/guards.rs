@@ -168,6 +168,7 @@ async fn with_database(holder_state: NodeState) -> World {
         as_of,
         problem: None,
         snapshots: Vec::new(),
+        serial: None,
     });
     create(&world, Object::Volume(Box::new(volume))).await;
     world

@@ -87,6 +87,7 @@ async fn a_task_without_its_holder_is_offered_the_best_copy_with_its_age() {
         as_of: Some(Timestamp::from_seconds(-age)),
         problem: None,
         snapshots: Vec::new(),
+        serial: None,
     };
     volume.status.copies = vec![copy(near, 12), copy(far, 40)];
     let nodes = [testing::node(holder), testing::ready_node(near), testing::ready_node(far)];

@@ -140,6 +140,8 @@ impl World {
             shortage: None,
             missing_bind: None,
             is_copy_damaged: self.volume_agents.damaged.contains(&node_id),
+            copy_serial: None,
+            newer_copy: None,
         }
     }
 

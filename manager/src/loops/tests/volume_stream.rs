@@ -145,6 +145,8 @@ fn report(size_bytes: u64) -> VolumeReport {
         shortage: None,
         missing_bind: None,
         is_copy_damaged: false,
+        copy_serial: None,
+        newer_copy: None,
     }
 }
 

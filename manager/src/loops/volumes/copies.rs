@@ -142,6 +142,7 @@ fn choose(
             as_of: None,
             problem: None,
             snapshots: Vec::new(),
+            serial: None,
         });
         good.extend(new.take(count - good.len()));
         if good.len() < count {

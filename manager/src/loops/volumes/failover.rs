@@ -64,6 +64,9 @@ pub(super) fn begin(
         return Vec::new();
     }
     let Ok(failover) = automatic(inputs.state, volume, inputs.now) else { return Vec::new() };
+    if failover.parts.iter().any(|part| inputs.has_copy_gone_back(part.volume, failover.target)) {
+        return Vec::new();
+    }
     let is_pending = |task: &Task| task.desired <= TaskState::Running && task.node_id.is_none();
     let is_awaited = inputs.state.volume_claimants(volume).iter().any(|(_, task)| is_pending(task));
     if !failover.parts.iter().all(|part| is_given_up(inputs, part.volume, pass)) || !is_awaited {

@@ -35,7 +35,21 @@ impl<'a> Inputs<'a> {
     /// Whether the holder says that it does not have data that it should have.
     pub(super) fn is_missing(&self, volume: &Volume) -> bool {
         let is_due = volume.materialized && !volume.is_closed();
-        is_due && self.report(volume, volume.node_id).is_some_and(|report| report.held.is_none())
+        // A report from the time of a doubt says nothing about the data.
+        let lacks_data = |report: &CheckedReport| report.held.is_none() && report.sent.is_none();
+        is_due && self.report(volume, volume.node_id).is_some_and(lacks_data)
+    }
+
+    /// The standby that has newer data than the holder, by the holder's word.
+    pub(super) fn newer_copy(&self, volume: &Volume) -> Option<NodeId> {
+        self.report(volume, volume.node_id)?.newer_copy
+    }
+
+    /// Whether the standby reports an older copy than the store has for it.
+    pub(super) fn has_copy_gone_back(&self, volume: &Volume, node_id: NodeId) -> bool {
+        let stored = self.state.volume(volume.id).and_then(|stored| stored.whole_copy_on(node_id));
+        let reported = self.report(volume, node_id).and_then(|report| report.copy.as_ref());
+        stored.zip(reported).is_some_and(|(stored, reported)| reported.serial < stored.serial)
     }
 
     /// What the node says about the volume's present operation.

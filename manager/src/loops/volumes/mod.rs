@@ -103,6 +103,7 @@ fn plan_volume(inputs: &Inputs<'_>, stored: &Volume, failover: Option<Operation>
         pass.actions.extend((volume != *stored).then(|| update(volume)));
         return pass;
     }
+    status::raise_doubt(inputs, &mut volume);
     status::take_reports(inputs, &mut volume);
     status::settle_doubt(inputs, &mut volume);
     status::note_group(inputs, &mut volume);
@@ -221,6 +222,11 @@ impl Reconciler for VolumeLoop {
             set_alarm(&mut self.alarms, volume.id, now, own.wake_after);
         }
         due.extend(failovers.keys());
+        // The doubt of one volume is that of its whole group.
+        let behind = due.iter().filter_map(|id| state.volume(*id));
+        let behind = behind.filter(|volume| inputs.newer_copy(volume).is_some());
+        let groups: Vec<_> = behind.flat_map(|volume| &volume.status.together).collect();
+        due.extend(groups);
         let mut refenced = BTreeMap::new();
         let mut actions = Vec::new();
         for volume in due.iter().filter_map(|id| state.volume(*id)) {

@@ -11,7 +11,7 @@ use shoal_rules::task::orphan;
 use shoal_rules::volumes::changes::{end_operation, forget_history};
 use shoal_rules::volumes::failover::instant;
 use shoal_rules::volumes::placement::{UnfitNode, check_tasks, mates};
-use shoal_rules::volumes::stamps;
+use shoal_rules::volumes::{put_back, stamps};
 use shoal_rules::{Pass, preview};
 use shoal_store::RepositoryError;
 use std::time::Duration;
@@ -32,6 +32,8 @@ enum OperationError {
     Node(#[from] UnfitNode),
     #[error("node `{holder}` is back, with newer data than the copy")]
     HolderIsBack { holder: String },
+    #[error("node `{node}` has an older copy than it had reported; look at its age, and try again")]
+    CopyWentBack { node: String },
     #[error(
         "tasks mount it together with volume `{name}`, which stays{}",
         .why.as_ref().map(|why| format!(": {why}")).unwrap_or_default()
@@ -191,6 +193,9 @@ fn check_nodes(
     if operation.is_holder_off && inputs.answers(holder) && operation.source == DataSource::Copy {
         return Err(OperationError::HolderIsBack { holder: state.node_name(holder) });
     }
+    if operation.source == DataSource::Copy && inputs.has_copy_gone_back(volume, operation.target) {
+        return Err(OperationError::CopyWentBack { node: state.node_name(operation.target) });
+    }
     let needed = [Some(operation.target), (!operation.is_holder_off).then_some(holder)];
     match needed.into_iter().flatten().find(|id| state.node(*id).is_none_or(|node| node.is_down()))
     {
@@ -281,7 +286,8 @@ fn may_switch(inputs: &Inputs<'_>, volume: &Volume) -> bool {
 
 /// Keeps the failover in `status` until somebody has seen it.
 fn note_failover(inputs: &Inputs<'_>, volume: &mut Volume, operation: &Operation) {
-    if inputs.state.feature_level() < level::V0_2 {
+    // A failover to newer data leaves no later writes behind.
+    if inputs.state.feature_level() < level::V0_2 || volume.newer_copy() == Some(operation.target) {
         return;
     }
     let own = volume.whole_copy_on(operation.target).and_then(|copy| copy.as_of);
@@ -297,6 +303,7 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     let tasks = inputs.state.volume_tasks(volume.id);
     pass.actions.extend(tasks.flat_map(|task| orphan(task, inputs.now, reason)));
     let next_epoch = volume.next_epoch();
+    let passed_over = put_back::passed_over(inputs.state, volume, &operation);
     if !matches!(operation.source, DataSource::Holder | DataSource::Copy) {
         forget_history(volume, next_epoch, inputs.now);
     }
@@ -324,8 +331,9 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
         fate,
         aside_as: None,
         replaced_at: Some(operation.started_at),
+        copy_snapshot: None,
     });
-    status.former.extend(rivals);
+    status.former.extend(rivals.into_iter().chain(passed_over));
     status.doubt = None;
     status.unseen_failover.take_if(|_| matches!(operation.source, DataSource::Local(_)));
     status.copies.retain(|copy| copy.node_id != operation.target);
@@ -343,7 +351,14 @@ fn rivals(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> Vec<Fo
     let former = in_use.filter_map(|(node, found)| {
         let epoch = stamps::epoch_of(volume, found).filter(|epoch| *epoch < volume.next_epoch())?;
         let replaced_at = Some(operation.started_at);
-        Some(FormerData { node_id: node.id, epoch, fate: Fate::Keep, aside_as: None, replaced_at })
+        Some(FormerData {
+            node_id: node.id,
+            epoch,
+            fate: Fate::Keep,
+            aside_as: None,
+            replaced_at,
+            copy_snapshot: None,
+        })
     });
     former.filter(|_| !matches!(operation.source, DataSource::Holder)).collect()
 }

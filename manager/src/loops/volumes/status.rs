@@ -1,11 +1,12 @@
 //! Brings into a volume what its nodes report and what its services declare.
 
 use super::inputs::Inputs;
+use shoal_model::volume::found::Doubt;
 use shoal_model::volume::{Fate, Step};
 use shoal_model::{NodeId, Volume, level};
 use shoal_rules::deployment::binds;
 use shoal_rules::task::in_rotation;
-use shoal_rules::volumes::changes::{forget_history, keep_snapshots, set_policy};
+use shoal_rules::volumes::changes::{end_operation, forget_history, keep_snapshots, set_policy};
 use shoal_rules::volumes::commands::is_declared_by_deployer;
 use shoal_rules::volumes::stamps::confirmed_epoch;
 use shoal_rules::volumes::{group, protection};
@@ -46,6 +47,7 @@ pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
             problems.find(|(id, _)| *id == copy.node_id).map(|(_, problem)| problem.clone());
         if let Some(own) = own {
             copy.as_of = own.as_of;
+            copy.serial = own.serial;
             copy.snapshots.clone_from(&own.snapshots);
             copy.problem = own.problem.clone().or(sending);
         } else if sending.is_some() {
@@ -99,6 +101,23 @@ fn take_missing_binds(inputs: &Inputs<'_>, volume: &mut Volume) {
     };
     let missing = status.copies.iter().filter_map(|copy| missing_on(copy.node_id));
     volume.status.missing_binds = missing.filter(|(_, path)| status.binds.contains(path)).collect();
+}
+
+/// Puts the volume in doubt if its holder has found a newer copy of it, or of another volume of its
+/// group. Whoever has begun an operation did not know of that, so it is given up.
+pub(super) fn raise_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
+    if volume.status.doubt.is_some() || inputs.state.feature_level() < level::V0_3 {
+        return;
+    }
+    let others = volume.status.together.iter().filter_map(|id| inputs.state.volume(*id));
+    let mut of_group = others
+        .filter(|other| other.node_id == volume.node_id && other.status.doubt.is_none())
+        .filter_map(|other| inputs.newer_copy(other))
+        .filter(|standby| volume.whole_copy_on(*standby).is_some());
+    let Some(standby) = inputs.newer_copy(volume).or_else(|| of_group.next()) else { return };
+    volume.status.doubt = Some(Doubt::PutBack(standby));
+    let why = "a standby has newer data than the volume's node; see `shoal status`";
+    end_operation(volume, Some(why.to_owned()), inputs.now);
 }
 
 /// Ends the doubt about a recovered record, once the disks agree with it.

@@ -321,6 +321,7 @@ fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
                 fate: Fate::Keep,
                 aside_as: None,
                 replaced_at: None,
+                copy_snapshot: None,
             }];
         }
         vec![StoreAction::Update(Object::Volume(Box::new(volume)))]

@@ -35,8 +35,14 @@ fn no_switch_gives_two_holders_the_same_epoch() {
         let mut after =
             Volume { epoch: before.next_epoch(), node_id: node(2), ..moving(Step::Activating) };
         let (node_id, fate) = (node(1), Fate::Keep);
-        after.status.former =
-            vec![FormerData { node_id, epoch, fate, aside_as: None, replaced_at: None }];
+        after.status.former = vec![FormerData {
+            node_id,
+            epoch,
+            fate,
+            aside_as: None,
+            replaced_at: None,
+            copy_snapshot: None,
+        }];
         after.status.awaits_data = true;
         after.forbidden_change(&before).is_none()
     };

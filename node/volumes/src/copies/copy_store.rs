@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use shoal_atomic_file::{Durability, state};
 use shoal_engine::btrfs::{self, Store};
 use shoal_model::codec::Added;
+use shoal_model::volume::status::Serial;
 use shoal_model::{VolumeId, codec};
 use std::fs::{self, File};
 use std::io;
@@ -34,6 +35,9 @@ pub(super) struct Record {
     /// A scrub could not read all of the store. The next one may take hours to get there again.
     #[serde(default, with = "Added::<9, 939>")]
     pub(super) is_damaged: bool,
+    /// That of the transfer which has brought the copy.
+    #[serde(default, with = "Added::<10, 296>")]
+    pub(super) serial: Option<Serial>,
 }
 
 /// The directory of one volume's copy, locked: the blocking work of a cancelled stream may still be

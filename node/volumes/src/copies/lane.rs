@@ -5,15 +5,18 @@
 //! volumes are sent one after the other. So wherever a round breaks off, the standby still has all
 //! volumes as of one instant.
 
+use super::serials;
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
+use crate::orders::next_serial;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use shoal_backoff::Backoff;
 use shoal_engine::btrfs::Store;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
+use shoal_model::volume::status::Serial;
 use shoal_model::{NodeId, VolumeId};
 use shoal_transport::RpcStream;
 use std::collections::BTreeMap;
@@ -77,6 +80,9 @@ pub(super) struct Track {
 struct Opened {
     stream: RpcStream,
     offered: Vec<String>,
+    standby: NodeId,
+    /// That of the next transfer.
+    serial: Serial,
 }
 
 /// A stream on which the standby knows what is coming.
@@ -163,15 +169,24 @@ impl Lane {
 
 impl Track {
     async fn open(&self, standby: NodeId) -> Result<Opened> {
+        // Before any snapshot is sent, the volume is marked, so that after a reboot it stays closed
+        // until a manager confirms it.
+        self.ctx.engine.volume_confirm(&self.ctx.volume().name).await?;
         let mut stream = self.ctx.open(standby, Method::VolumeSnapshot).await?;
-        let Offer(offered) = patiently(next(&mut stream)).await?;
-        Ok(Opened { stream, offered })
+        let Offer { snapshots: offered, serial: received } = patiently(next(&mut stream)).await?;
+        let noted = serials::read(&self.ctx, self.store.home()).await?.remove(&standby);
+        let Some(serial) = next_serial(self.ctx.stamp.epoch, noted, received) else {
+            self.ctx.report(|report| report.newer_copy = Some(standby));
+            let text = "it is newer than the volume, whose disk has gone back; see `shoal status`";
+            return Err(VolumeError::Failed(text.to_owned()));
+        };
+        Ok(Opened { stream, offered, standby, serial })
     }
 
     /// Tells the standby what it gets. `common` is the instant that it must keep.
     async fn plan(
         &mut self,
-        Opened { mut stream, offered }: Opened,
+        Opened { mut stream, offered, standby, serial }: Opened,
         snapshots: Option<Snapshots>,
         common: Option<String>,
         as_of: Instant,
@@ -186,9 +201,13 @@ impl Track {
             common.iter().filter(|name| offered.contains(name)).chain(&offered).find_map(find);
         let parent_name = parent.as_deref().filter(|_| !self.needs_all).cloned();
         self.pins = [newest].into_iter().chain(parent).collect();
-        let plan = Plan { snapshot, parent: parent_name.clone(), age: as_of.elapsed() };
-        patiently(stream.send(&plan)).await?;
         let is_new = offered.first() != Some(&name);
+        if is_new {
+            serials::note(&self.ctx, self.store.home(), standby, serial).await?;
+        }
+        let serial = is_new.then_some(serial);
+        let plan = Plan { snapshot, parent: parent_name.clone(), age: as_of.elapsed(), serial };
+        patiently(stream.send(&plan)).await?;
         Ok(Planned { stream, transfer: is_new.then_some((name, parent_name)) })
     }
 

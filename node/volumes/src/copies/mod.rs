@@ -10,9 +10,11 @@ mod member;
 mod moment;
 pub(crate) mod moves;
 mod scrub;
+mod serials;
 mod standby;
 mod wire;
 
 pub(crate) use forget::Forgetter;
 pub(crate) use groups::send;
-pub(crate) use standby::{keep, promote, receive, watch_binds};
+pub(crate) use serials::find_newer;
+pub(crate) use standby::{keep, promote, receive, set_aside, watch_binds};

@@ -61,7 +61,7 @@ impl Outgoing {
     /// A lasting one means that this move can't go on with snapshots.
     pub(crate) async fn send(&self, mut stream: RpcStream, pass: Pass) -> Result<()> {
         let answer: Result<Offer, ReportedError> = next(&mut stream).await?;
-        let Offer(offered) =
+        let Offer { snapshots: offered, .. } =
             answer.map_err(|why| VolumeError::Failed(printable(&why.message, REASON_CHARS_MAX)))?;
         tokio::select! {
             biased;
@@ -97,7 +97,7 @@ impl Outgoing {
                 Ok((parent, sender))
             })
             .await?;
-        stream.send(&Plan { snapshot, parent, age: Duration::ZERO }).await?;
+        stream.send(&Plan { snapshot, parent, age: Duration::ZERO, serial: None }).await?;
         let mut child = wire::start(sender)?;
         let mut output = child.stdout.take();
         let mut checksum = Checksum::default();
@@ -166,8 +166,9 @@ pub(crate) async fn receive(
     }
     let whole =
         state::read(&staged.home.join(RECEIVED)).ok().and_then(|name| String::from_utf8(name).ok());
-    stream.send(&Ok::<_, ReportedError>(Offer(Vec::from_iter(whole.clone())))).await?;
-    let Plan { snapshot, parent, age: _ } = next(stream).await?;
+    let offer = Offer { snapshots: Vec::from_iter(whole.clone()), serial: None };
+    stream.send(&Ok::<_, ReportedError>(offer)).await?;
+    let Plan { snapshot, parent, .. } = next(stream).await?;
     let name = wire::name(snapshot);
     if whole.as_ref() == Some(&name) || (parent.is_some() && parent != whole) {
         return Err(VolumeError::Unavailable("the holder has ignored the offer".to_owned()));

@@ -4,14 +4,16 @@ use super::copy_store::{CopyStore, Record};
 use super::moment::{Clocks, Moment};
 use super::scrub::{Outcome, Scrub};
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
-use crate::context::Context;
+use crate::context::{Context, CopyReport};
 use crate::error::{Result, VolumeError};
 use crate::images;
-use shoal_engine::VolumeStage;
+use crate::orders::copy_staging;
 use shoal_engine::btrfs::Store;
+use shoal_engine::{Stamp, VolumeStage};
 use shoal_model::OperationId;
 use shoal_model::error::chain;
 use shoal_model::volume::DataSource;
+use shoal_model::volume::status::Serial;
 use shoal_spawn::blocking;
 use shoal_transport::RpcStream;
 use std::convert::Infallible;
@@ -137,6 +139,24 @@ pub(crate) async fn promote(ctx: &Context, operation: OperationId) -> Result<()>
     Ok(())
 }
 
+/// Makes a local volume with this stamp of a snapshot of the copy, and returns its name. `None`:
+/// there is no copy.
+pub(crate) async fn set_aside(
+    ctx: &Context,
+    stamp: Stamp,
+    snapshot: u128,
+) -> Result<Option<String>> {
+    let (found, _copy_store) =
+        with_copy_store(ctx, |copy_store| Ok((copy_store.open()?, copy_store))).await?;
+    let Some((store, Record { mut snapshots, .. })) = found else { return Ok(None) };
+    snapshots.sort_by_key(|name| *name != wire::name(snapshot));
+    let id = copy_staging(&ctx.volume());
+    let stage = VolumeStage { stamp, copy: Some((store, snapshots)), ..ctx.stage_of(id) };
+    ctx.engine.volume_stage(stage).await?;
+    ctx.engine.volume_seal(id).await?;
+    Ok(Some(ctx.engine.volume_set_staged_aside(id).await?))
+}
+
 async fn find(ctx: &Context) -> Result<()> {
     let reporter = ctx.clone();
     // With the lock held, this can't overwrite what a stream reports after its own look at the copy
@@ -144,7 +164,7 @@ async fn find(ctx: &Context) -> Result<()> {
     with_copy_store(ctx, move |copy_store| {
         if let Some((_, record)) = copy_store.open()? {
             reporter.report(|report| report.is_copy_damaged = record.is_damaged);
-            report(&reporter, &record.as_of, record.epoch, &record.snapshots);
+            report(&reporter, &record.as_of, record.epoch, record.serial, &record.snapshots);
             reporter.report(|report| report.copy_problem = None);
         }
         Ok(())
@@ -152,9 +172,16 @@ async fn find(ctx: &Context) -> Result<()> {
     .await
 }
 
-fn report(ctx: &Context, as_of: &Moment, epoch: Option<u64>, snapshots: &[String]) {
+fn report(
+    ctx: &Context,
+    as_of: &Moment,
+    epoch: Option<u64>,
+    serial: Option<Serial>,
+    snapshots: &[String],
+) {
     let moment = Instant::now().checked_sub(as_of.age_at(&Clocks::now()).min(AGE_MAX));
-    ctx.report_copy(moment, epoch, snapshots.iter().map_while(|name| wire::id(name)).collect());
+    let snapshots = snapshots.iter().map_while(|name| wire::id(name)).collect();
+    ctx.report_copy(CopyReport { moment, epoch, serial, snapshots });
 }
 
 async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
@@ -165,15 +192,17 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
         return Err(VolumeError::Unavailable("the copy is being promoted".to_owned()));
     }
     let size_bytes = volume.policy.image_size_bytes();
-    let mut offered = offer(ctx, size_bytes).await?;
+    let own = offer(ctx, size_bytes).await?;
     let clocks = Clocks::now();
-    stream.send(&Offer(offered.clone())).await?;
-    let Plan { snapshot, parent, age } = next(stream).await?;
+    stream.send(&own).await?;
+    let Offer { snapshots: mut offered, mut serial } = own;
+    let Plan { snapshot, parent, age, serial: planned } = next(stream).await?;
     let name = wire::name(snapshot);
     let as_of = Moment { clocks, age };
     let epoch = Some(ctx.stamp.epoch);
     if offered.first() != Some(&name) {
         if offered.contains(&name)
+            || (planned.is_some() && planned <= serial)
             || parent.as_ref().is_some_and(|parent| !offered.contains(parent))
         {
             return Err(VolumeError::Unavailable("the holder has ignored the offer".to_owned()));
@@ -190,13 +219,14 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
         }
         unpacked?;
         offered.clone_from(&snapshots);
+        serial = planned;
         let (as_of, reporter) = (as_of.clone(), ctx.clone());
         with_copy_store(ctx, move |copy_store| {
             // A scrub may have found damage while this difference arrived.
             let old = copy_store.record()?.filter(|old| old.home == home);
             let (needs_all, is_damaged) =
                 old.as_ref().map(|old| (old.needs_all, old.is_damaged)).unwrap_or_default();
-            let record = Record { home, snapshots, as_of, needs_all, epoch, is_damaged };
+            let record = Record { home, snapshots, as_of, needs_all, epoch, is_damaged, serial };
             copy_store.commit(&store, &record)?;
             if old.is_none() {
                 reporter.report(|report| report.is_copy_damaged = false);
@@ -205,24 +235,25 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
         })
         .await?;
     }
-    report(ctx, &as_of, epoch, &offered);
+    report(ctx, &as_of, epoch, serial, &offered);
     stream.send(&()).await?;
     Ok(stream.finish().await?)
 }
 
 /// A store that can't be opened offers nothing, and so is replaced.
-async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Vec<String>> {
+async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Offer> {
     let reporter = ctx.clone();
     with_copy_store(ctx, move |copy_store| match copy_store.open() {
         Ok(Some((store, record))) if !record.needs_all && !store.is_shared() => {
             let shortage = images::enlarge(&store, size_bytes, true)?;
             reporter.report(|report| report.shortage = shortage);
-            Ok(record.snapshots)
+            Ok(Offer { snapshots: record.snapshots, serial: record.serial })
         }
-        Ok(Some(_)) => Ok(Vec::new()),
+        Ok(Some((_, record))) => Ok(Offer { snapshots: Vec::new(), serial: record.serial }),
         Ok(None) | Err(_) => {
-            reporter.report_copy(None, None, Vec::new());
-            Ok(Vec::new())
+            reporter.report_copy(CopyReport::default());
+            let serial = copy_store.record().ok().flatten().and_then(|record| record.serial);
+            Ok(Offer { snapshots: Vec::new(), serial })
         }
     })
     .await

@@ -9,7 +9,9 @@ use crate::error::{Result, VolumeError};
 use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use shoal_model::codec::Added;
 use shoal_model::error::printable;
+use shoal_model::volume::status::Serial;
 use shoal_transport::{RpcStream, StreamError};
 use std::process::Stdio;
 use std::time::Duration;
@@ -19,9 +21,15 @@ use tokio::process::{Child, ChildStdout, Command};
 /// The capacity of a pipe.
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
-/// The snapshots that a standby can take a difference to, the newest first.
+/// What a standby has.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Offer(pub(super) Vec<String>);
+pub(super) struct Offer {
+    /// The snapshots that it can take a difference to, the newest first.
+    pub(super) snapshots: Vec<String>,
+    /// That of the transfer which has brought its copy.
+    #[serde(default, with = "Added::<10, 294>")]
+    pub(super) serial: Option<Serial>,
+}
 
 /// The snapshot that a standby is to have.
 #[derive(Debug, Serialize, Deserialize)]
@@ -34,6 +42,9 @@ pub(super) struct Plan {
     /// has arrived. The standby counts it back from before its offer, so neither a delay nor a
     /// wrong clock makes a copy look newer.
     pub(super) age: Duration,
+    /// That of the transfer which follows. A move has none.
+    #[serde(default, with = "Added::<10, 295>")]
+    pub(super) serial: Option<Serial>,
 }
 
 /// A part of the output of `btrfs send`.

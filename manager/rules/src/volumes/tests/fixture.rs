@@ -42,6 +42,7 @@ pub(super) fn armed(within_s: u64, copies: &[(u128, i64)]) -> Volume {
         as_of: Some(Timestamp(NOW.0 - age_s * 1_000_000_000)),
         problem: None,
         snapshots: Vec::new(),
+        serial: None,
     }));
     data
 }

@@ -160,6 +160,11 @@ impl Store {
         Self { series: OUTGOING, ..self }
     }
 
+    /// The directory of the volume or the copy that the store belongs to.
+    pub fn home(&self) -> &Path {
+        &self.home
+    }
+
     /// Whether the store has a file system of its own.
     pub fn is_image(&self) -> bool {
         self.top != self.home

@@ -1,0 +1,42 @@
+//! Keeps a standby copy that is newer than its holder's data, whatever the operator chooses.
+
+use super::failover::instant;
+use super::stamps;
+use shoal_model::volume::status::FormerData;
+use shoal_model::volume::{DataSource, Fate, Operation};
+use shoal_model::{NodeId, Volume, level};
+use shoal_store::State;
+
+/// The newer copy, if the operation goes on with other data. Its node sets it aside before it takes
+/// another transfer. The copies of a group are kept as of one instant. Only the node knows
+/// what it really has, so a copy is kept even if the record does not count it.
+pub fn passed_over(state: &State, volume: &Volume, operation: &Operation) -> Option<FormerData> {
+    let node_id = volume.newer_copy().or_else(|| copy_of_later_epoch(state, volume, operation))?;
+    if operation.source == DataSource::Copy && operation.target == node_id {
+        return None;
+    }
+    let common = instant(state, volume, node_id).map(|(snapshot, _)| snapshot);
+    Some(FormerData {
+        node_id,
+        epoch: volume.epoch,
+        fate: Fate::Keep,
+        aside_as: None,
+        replaced_at: Some(operation.started_at),
+        // A node that does not have this snapshot keeps its newest.
+        copy_snapshot: Some(common.unwrap_or_default()),
+    })
+}
+
+/// The best standby of a holder that has gone back to an earlier epoch, so that its data counts as
+/// missing. A failover passes nothing over then.
+fn copy_of_later_epoch(state: &State, volume: &Volume, operation: &Operation) -> Option<NodeId> {
+    let has_gone_back = stamps::strays(state, state.node(volume.node_id)?).any(|found| {
+        found.name == volume.name
+            && stamps::epoch_of(volume, found).is_some_and(|epoch| epoch < volume.epoch)
+    });
+    if !has_gone_back || operation.source == DataSource::Copy || state.feature_level() < level::V0_3
+    {
+        return None;
+    }
+    volume.whole_copies().map(|(id, _)| id).max_by_key(|id| volume.copy_rank(*id))
+}
