@@ -81,6 +81,8 @@ impl<'a> Worker<'a> {
             is_copy_damaged: false,
             copy_serial: None,
             newer_copy: None,
+            images: volume.status.images.clone(),
+            image_problem: None,
         }
     }
 

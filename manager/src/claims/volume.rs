@@ -51,6 +51,7 @@ pub(crate) struct CheckedReport {
     pub(crate) shortage: Option<Shortage>,
     pub(crate) missing_bind: Option<String>,
     pub(crate) is_copy_damaged: bool,
+    pub(crate) image_problem: Option<String>,
     pub(crate) newer_copy: Option<NodeId>,
 }
 
@@ -111,6 +112,8 @@ fn checked_report(
         is_copy_damaged,
         copy_serial: _,
         newer_copy,
+        images: _,
+        image_problem,
     } = report;
     let status = &volume.status;
     let operation = operation.and_then(|(id, progress)| {
@@ -141,6 +144,7 @@ fn checked_report(
         shortage,
         missing_bind: missing_bind.filter(|path| status.binds.contains(path)),
         is_copy_damaged,
+        image_problem: image_problem.as_deref().map(text),
         newer_copy: newer_copy.filter(|id| status.copies.iter().any(|copy| copy.node_id == *id)),
     }
 }
@@ -162,12 +166,14 @@ fn standby_copy(
     let as_of = age.and_then(|age| copy_time(volume, known, age, now));
     let is_stored = as_of.is_some() && state.feature_level() >= level::V0_2;
     let snapshots = report.copy_snapshots.iter().take(SNAPSHOTS_MAX).filter(|_| is_stored);
+    let images = volume.status.images.iter().filter(|image| report.images.contains(image));
     StandbyCopy {
         node_id: stored.node_id,
         as_of,
         problem: standby_problem(report.copy_problem.as_deref(), report.is_copy_damaged),
         snapshots: snapshots.copied().collect(),
         serial,
+        images: images.cloned().collect(),
     }
 }
 
@@ -303,6 +309,7 @@ mod tests {
             problem: None,
             snapshots: Vec::new(),
             serial: None,
+            images: Vec::new(),
         };
         volume.status.copies.push(copy);
         volume.status.history_first_epoch = 3;
@@ -323,6 +330,8 @@ mod tests {
                 copy_epoch,
                 copy_serial: None,
                 newer_copy: None,
+                images: Vec::new(),
+                image_problem: None,
             };
             let now = Timestamp::from_unix(Duration::from_secs(1_000));
             checked_report(&State::new(), &volume, standby, report, now)

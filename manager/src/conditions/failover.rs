@@ -8,6 +8,9 @@ use shoal_model::sentence::{Sentence, ToSentence as _};
 use shoal_rules::volumes::{failover, group, stamps};
 use std::time::Duration;
 
+/// A standby may take this long for the images of a release before anybody is told.
+const IMAGES_GRACE: Duration = Duration::from_secs(5 * 60);
+
 /// `argument` names the volume in a command.
 pub(super) fn of(
     inputs: &Inputs<'_>,
@@ -39,7 +42,8 @@ fn in_doubt(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<Findi
         about.warning(Kind::VolumeInDoubt, &reason, &Sentence::public("shoal volume ls --cluster"));
     // The nodes of a recovered cluster need a moment to find their manager.
     let grace = if warning.is_conflict && is_held { Duration::ZERO } else { GRACE };
-    Some(finding.graded(Severity::Critical, is_held && warning.is_conflict).after(grace))
+    let tasks_wait = is_held || volume.status.is_data_missing;
+    Some(finding.graded(Severity::Critical, tasks_wait && warning.is_conflict).after(grace))
 }
 
 /// A group gets one condition, on its first volume that has copies.
@@ -90,10 +94,11 @@ fn not_armed(
         return None;
     }
     let why = failover::automatic(inputs.state, volume, inputs.now).err()?;
+    let grace = if why.awaits_images() { IMAGES_GRACE } else { GRACE };
     let reason = sentence!("volume `{volume}` would not fail over by itself: {why}", volume, why);
     let nodes = [volume.node_id].into_iter().chain(volume.whole_copies().map(|(id, _)| id));
     let finding = about.warning(Kind::FailoverNotArmed, &reason, command);
-    Some(finding.caused_by(inputs.dead_node(nodes)).after(GRACE))
+    Some(finding.caused_by(inputs.dead_node(nodes)).after(grace))
 }
 
 fn writes_set_aside(

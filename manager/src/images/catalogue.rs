@@ -4,7 +4,7 @@ use shoal_model::digest::Digest;
 use shoal_model::images::{HeldImage, PLATFORMS_PER_IMAGE_MAX};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeRole};
-use shoal_rules::volumes::rehearsal;
+use shoal_rules::volumes::{rehearsal, standby_images};
 use shoal_store::{State, role_now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -105,10 +105,12 @@ pub(super) fn architecture(state: &State, node: NodeId) -> &str {
     description.map_or("", |description| &description.architecture)
 }
 
-/// The images of the node's tasks that have not ended, and of its rehearsals.
+/// The images of the node's tasks that have not ended, of its rehearsals and of its standby copies.
 pub(super) fn task_images(state: &State, node: NodeId) -> impl Iterator<Item = Reference> {
     let tasks = state.tasks_by_node(node).filter(|task| !task.status.state.is_terminal());
     let tasks = tasks.map(|task| &**task).chain(rehearsal::tasks_on(state, node));
     let images = tasks.flat_map(|task| task.spec.container.images());
+    let copied = standby_images::copied_to(state, node).into_iter();
+    let images = images.chain(copied.flat_map(|volume| &volume.status.images));
     images.filter_map(|image| Reference::parse(image).ok())
 }

@@ -7,7 +7,8 @@ use shoal_model::digest::Digest;
 use shoal_model::images::{CopyProgress, HeldImage, ImageDirectives, Need, Provenance, SecondCopy};
 use shoal_model::project_files::ANY_ARCHITECTURE;
 use shoal_model::reference::Reference;
-use shoal_model::{NodeId, NodeState, Service};
+use shoal_model::{NodeId, NodeState, Service, Volume};
+use shoal_rules::volumes::standby_images;
 use shoal_store::State;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -23,12 +24,13 @@ pub(super) fn orders(
 ) -> ImageDirectives {
     let borrowed: Vec<_> = catalogue.list(node).iter().filter(|held| held.borrowed).collect();
     let manages = is_manager(state, node);
+    let spares = Vec::from_iter(bare_spares(state, catalogue, node));
+    let mut orders = ImageDirectives { spares, ..ImageDirectives::default() };
     if borrowed.is_empty() && !manages {
-        return ImageDirectives::default();
+        return orders;
     }
     let running: BTreeSet<_> =
         task_images(state, node).filter_map(|reference| reference.digest().cloned()).collect();
-    let mut orders = ImageDirectives::default();
     // This reads every service, and is needed only for a last copy.
     let releases = LazyCell::new(|| Releases::of(state));
     for held in
@@ -54,9 +56,6 @@ pub(super) fn orders(
         {
             orders.spares.push(name);
         }
-    }
-    if manages {
-        orders.spares.extend(bare_spares(state, catalogue, node));
     }
     orders
 }
@@ -89,32 +88,39 @@ impl<'a> Releases<'a> {
     }
 }
 
-/// The names without a digest whose image this manager is to get, with its tag. They are those of
+/// The names without a digest whose image this node is to get, with its tag. They are those of
 /// tasks whose volumes have standby copies: without the image, a failover would lose the last
-/// writes and then serve nobody.
+/// writes and then serve nobody. A standby gets them too, so that its tag does not become outdated.
 fn bare_spares(state: &State, catalogue: &Catalogue, node: NodeId) -> BTreeSet<Reference> {
-    let copied = state.volumes().filter(|volume| volume.policy.copies.is_some());
+    let volumes = if is_manager(state, node) {
+        state.volumes().map(|volume| &**volume).collect()
+    } else {
+        standby_images::copied_to(state, node)
+    };
+    let copied = volumes.into_iter().filter(|volume| volume.policy.copies.is_some());
     let tasks = copied.flat_map(|volume| {
         let claimants = state.volume_claimants(volume).into_iter();
-        claimants.map(|(_, task)| (volume.node_id, task))
+        claimants.map(move |(_, task)| (volume, task))
     });
     let mut spares = BTreeSet::new();
-    for (holder, task) in tasks {
+    for (volume, task) in tasks {
         let names = task.spec.container.images().filter_map(|image| Reference::parse(image).ok());
         let bare = names.filter(|name| name.digest().is_none());
-        spares.extend(bare.filter(|name| is_to_keep(state, catalogue, (holder, name), node)));
+        spares.extend(bare.filter(|name| is_to_keep(state, catalogue, (volume, name), node)));
     }
     spares
 }
 
-/// Whether `name` stands for an image that was made on `holder`, and `node` is its spare keeper and
-/// still lacks it.
+/// Whether `name` stands for an image that was made on the volume's holder, and `node` is its spare
+/// keeper or a standby and still lacks it.
 fn is_to_keep(
     state: &State,
     catalogue: &Catalogue,
-    (holder, name): (NodeId, &Reference),
+    (volume, name): (&Volume, &Reference),
     node: NodeId,
 ) -> bool {
+    let holder = volume.node_id;
+    let is_standby = !volume.status.images.is_empty() && volume.whole_copy_on(node).is_some();
     let tagged = |node| {
         catalogue.list(node).iter().find_map(|held| {
             let (_, provenance) = held.names.iter().find(|(tag, _)| tag == name)?;
@@ -122,11 +128,12 @@ fn is_to_keep(
         })
     };
     let Some((pin, Provenance::Made)) = tagged(holder) else { return false };
-    // Only an outdated copy loses its tag. What a user has made or pulled on the manager keeps it.
+    // Only an outdated copy loses its tag. What a user has made or pulled on the node keeps it.
     let lacks_it =
         tagged(node).is_none_or(|(own, how)| how == Provenance::Copied && own.digest != pin.digest);
     lacks_it
-        && spare_keeper(state, catalogue, holder, &pin.platform.architecture) == Some(node)
+        && (is_standby
+            || spare_keeper(state, catalogue, holder, &pin.platform.architecture) == Some(node))
         && names::resolve(state, catalogue, node, name)
             .is_some_and(|found| matches!(&*found.claims, [(_, only)] if only == pin))
 }

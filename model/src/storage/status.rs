@@ -90,6 +90,9 @@ pub struct VolumeStatus {
     /// The standbys that can't read all of their copy.
     #[serde(default, with = "Added::<9, 937>")]
     pub damaged_copies: Vec<NodeId>,
+    /// For a volume with copies: the images of its tasks, which the standbys fetch in advance.
+    #[serde(default, with = "Added::<10, 298>")]
+    pub images: Vec<String>,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.
@@ -153,6 +156,9 @@ pub struct StandbyCopy {
     /// That of the transfer which has brought the copy.
     #[serde(default, with = "Added::<10, 290>")]
     pub serial: Option<Serial>,
+    /// Those of [`VolumeStatus::images`] that the node has.
+    #[serde(default, with = "Added::<10, 297>")]
+    pub images: Vec<String>,
 }
 
 /// The number of a transfer to one standby. The holder notes it on its disk first, so a standby

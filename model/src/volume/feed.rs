@@ -54,6 +54,9 @@ pub struct VolumeOrder {
     /// Only for the holder while a backup is wanted: the other volumes of the group.
     #[serde(default, with = "Added::<9, 32>")]
     pub backup_group: Vec<GroupMember>,
+    /// Only for a standby: for images that it still lacks, the credentials of their registry.
+    #[serde(default, with = "Added::<10, 300>")]
+    pub registry_auths: Vec<(String, Redacted<String>)>,
 }
 
 /// Another volume of the group of one that is being backed up.
@@ -163,6 +166,12 @@ pub struct VolumeReport {
     /// From the holder: a standby that has had a transfer of which the holder's disk knows nothing.
     #[serde(default, with = "Added::<10, 293>")]
     pub newer_copy: Option<NodeId>,
+    /// From a node with a standby copy: those of the volume's `status.images` that it has.
+    #[serde(default, with = "Added::<10, 299>")]
+    pub images: Vec<String>,
+    /// From a node with a standby copy: why it has failed to get one of the others.
+    #[serde(default, with = "Added::<10, 301>")]
+    pub image_problem: Option<String>,
 }
 
 /// The holder's part of a [`VolumeReport`].

@@ -60,6 +60,7 @@ fn only_a_whole_copy_counts_for_a_failover_and_every_node_with_data_is_a_guest()
         problem: None,
         snapshots: Vec::new(),
         serial: None,
+        images: Vec::new(),
     };
     volume.status.copies = vec![copy(3, None), copy(4, Some(Timestamp(7)))];
     let (node_id, fate) = (node(5), Fate::Keep);
@@ -85,6 +86,7 @@ fn a_sound_copy_ranks_above_a_damaged_one_and_then_the_newer_wins() {
         problem: None,
         snapshots: Vec::new(),
         serial: None,
+        images: Vec::new(),
     };
     volume.status.copies = [(3, 9), (4, 7), (5, 8)].map(copy).to_vec();
     volume.status.damaged_copies = vec![node(3)];

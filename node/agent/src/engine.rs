@@ -119,7 +119,11 @@ impl EngineRuntime {
         self.with_files(task.id, move |dir| dir.hand_over(&references)).await
     }
 
-    async fn provide_image(
+    /// Fetches an image as for a task, unless the node has it.
+    ///
+    /// # Errors
+    /// Neither another node nor the registry provides it.
+    pub async fn provide_image(
         &self,
         image: &str,
         auth: Option<&Redacted<String>>,

@@ -34,6 +34,7 @@ const STREAMS_WAITING_MAX: usize = 2;
 pub struct VolumeSupervisor {
     engine: EngineHandle,
     rehearser: Rehearser,
+    runtime: EngineRuntime,
     entrances: Arc<Mutex<BTreeMap<VolumeId, Entrance>>>,
     rounds: Rounds,
 }
@@ -67,14 +68,15 @@ struct Worker {
 impl VolumeSupervisor {
     /// A supervisor that only removes leftovers before [`Self::run`].
     ///
-    /// `runtime` makes the containers of rehearsals. It must not share its directory of secrets
-    /// with that of the agent.
+    /// `runtime` makes the containers of rehearsals, and fetches images for standby copies. It must
+    /// not share its directory of secrets with that of the agent.
     pub fn new(engine: EngineHandle, runtime: EngineRuntime) -> Self {
         crate::retention::is_clock_in_doubt();
         let data_root = engine.options().data_root.clone();
         shoal_spawn::spawn_blocking(move || crate::backup::clear_scratch(&data_root));
         Self {
-            rehearser: Rehearser::start(engine.clone(), runtime),
+            rehearser: Rehearser::start(engine.clone(), runtime.clone()),
+            runtime,
             rounds: Rounds::new(engine.clone()),
             engine,
             entrances: Arc::default(),
@@ -261,6 +263,8 @@ impl Crew {
             is_copy_damaged: false,
             copy_serial: None,
             newer_copy: None,
+            images: Vec::new(),
+            image_problem: None,
         };
         let noted = Noted {
             report,
@@ -286,8 +290,14 @@ impl Crew {
         };
         let inbox = Inbox { files: files_in.into(), snapshots: snapshots_in.into() };
         let rehearser = self.supervisor.rehearser.clone();
-        let task =
-            shoal_spawn::spawn(worker::run(context, inbox, self.holdings.clone(), rehearser));
+        let runtime = self.supervisor.runtime.clone();
+        let task = shoal_spawn::spawn(worker::run(
+            context,
+            inbox,
+            self.holdings.clone(),
+            rehearser,
+            runtime,
+        ));
         Worker { order: sender, _task: AbortOnDropHandle::new(task) }
     }
 }

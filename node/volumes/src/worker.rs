@@ -6,6 +6,7 @@ use crate::orders::{expects, has_copy, staging};
 use crate::rehearsal::Rehearser;
 use crate::{copies, former, holder, moving, target};
 use futures_util::FutureExt as _;
+use shoal_agent::EngineRuntime;
 use shoal_model::OperationId;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
@@ -21,7 +22,13 @@ pub(crate) struct Inbox {
 }
 
 /// Runs until the order ends.
-pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehearser: Rehearser) {
+pub(crate) async fn run(
+    context: Context,
+    inbox: Inbox,
+    holdings: Holdings,
+    rehearser: Rehearser,
+    runtime: EngineRuntime,
+) {
     let (context, inbox, own) = (&context, &inbox, context.node_id);
     let is_holder = context.volume().node_id == own;
     let data = async {
@@ -29,6 +36,9 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
             // The cluster's record of this volume may be wrong, so the data is not stamped, opened,
             // copied or removed.
             context.note_looked_at_data();
+            if is_holder {
+                context.insist(|| copies::report_sent(context).boxed()).await;
+            }
         } else if context.volume().status.is_discarded {
             // The data is no longer held, so there is nothing to report but its removal.
             context.note_looked_at_data();
@@ -51,8 +61,11 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
     let rehearsed = |order: &VolumeOrder| order.rehearsal.as_ref().map(|rehearsal| rehearsal.id);
     let bound =
         |order: &VolumeOrder| has_copy(order, own).then(|| order.volume.status.binds.clone());
+    let images =
+        |order: &VolumeOrder| has_copy(order, own).then(|| order.volume.status.images.clone());
     tokio::join!(
         data,
+        context.follow(images, |images| copies::fetch_images(context, &runtime, images).boxed()),
         context.follow(bound, |paths| copies::watch_binds(context, paths).boxed()),
         context.follow(rehearsed, |_| rehearser.rehearse(context).boxed()),
         context.follow(sent, |()| receive_snapshots(context, inbox).boxed()),

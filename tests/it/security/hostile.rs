@@ -71,6 +71,8 @@ fn false_report() -> VolumeReport {
         is_copy_damaged: false,
         copy_serial: None,
         newer_copy: None,
+        images: Vec::new(),
+        image_problem: None,
     }
 }
 

@@ -119,9 +119,10 @@ bare_name() {
     update --image own db
     shoal volume update db --copies 1 --copy-every 200ms --size 64m
     soon is own docker images own --format '{{.Repository}}'
-    # The manager's copy follows the tag.
+    # The copies of the manager and of the standby follow the tag.
     on "$old" docker build -q -t own - <<<$'FROM own\nENV VERSION=2'
     soon has VERSION=2 docker image inspect own
+    soon has VERSION=2 on "$new" docker image inspect own
     soon is 1/1 replicas db
     soon has 20 volume db '{{range .Copies}}{{.AsOf}}{{end}}'
     host kill "$old"

@@ -104,8 +104,8 @@ pub struct Volume {
     pub materialized: bool,
     /// The volume has no data yet, and no task gets it. A restore that has failed leaves it so.
     pub awaits_data: bool,
-    /// The cluster was recovered, and a disk may have newer data than this record. No task is
-    /// started or stopped.
+    /// The cluster was recovered, and a disk may have newer data than this record. Or the holder
+    /// was put back to a snapshot, and a standby has newer data. No task is started or stopped.
     #[serde(default)]
     pub in_doubt: bool,
     /// The data is on storage that all nodes reach, and this object stands for one node's way to
@@ -229,6 +229,9 @@ objects! {
         age_ms: Option<u64>,
         /// Why the copy does not advance.
         problem: Option<String>,
+        /// The node does not have all images of the volume's tasks yet.
+        #[serde(default)]
+        lacks_images: bool,
     }
 
     /// A backup that is in its repository.

@@ -5,7 +5,7 @@
 
 use super::changes::{backup_as_of, operation};
 use super::placement::{REASONS_MAX, UnfitNode, check_storage, check_tasks, mates};
-use super::{group, stamps};
+use super::{group, stamps, standby_images};
 use shoal_model::cluster::Heartbeats;
 use shoal_model::error::{ReportedError, escaped};
 use shoal_model::sentence;
@@ -97,10 +97,24 @@ pub enum NoFailover {
         path: String,
         node: String,
     },
+    MissingImage {
+        name: String,
+        node: String,
+    },
     DataMissing,
     PutBack {
         name: String,
     },
+}
+
+impl NoFailover {
+    /// Whether a standby lacks nothing but images, as after each release.
+    pub fn awaits_images(&self) -> bool {
+        match self {
+            Self::NoUsableCopy { reasons } => reasons.iter().any(Self::awaits_images),
+            other => matches!(other, Self::MissingImage { .. }),
+        }
+    }
 }
 
 impl ToSentence for NoFailover {
@@ -180,6 +194,11 @@ impl ToSentence for NoFailover {
             ),
             Self::PutBack { name } => sentence!(
                 "you have yet to choose which data of volume `{name}` counts; see `shoal status`",
+                name = Sentence::name(name)
+            ),
+            Self::MissingImage { name, node } => sentence!(
+                "node `{node}` does not have all images of the tasks of `{name}` yet",
+                node = Sentence::public(node),
                 name = Sentence::name(name)
             ),
             Self::DataMissing => Sentence::public(
@@ -397,6 +416,10 @@ fn unattended<'a>(
             part.volume.status.missing_binds.iter().find(|(id, _)| *id == node_id)
         {
             return Err(NoFailover::MissingBind { path: escaped(path), node: node.display_name() });
+        }
+        if standby_images::missing(part.volume, node_id).next().is_some() {
+            let name = part.volume.name.clone();
+            return Err(NoFailover::MissingImage { name, node: node.display_name() });
         }
     }
     Ok(failover)

@@ -4,6 +4,7 @@
 //! * `commands`: where the commands that a deployer has given to backups may run.
 //! * `group`: which volumes are useful only as of one instant.
 //! * `failover`: what a failover would do, and whether the leader may make it.
+//! * `standby_images`: the images that a standby needs for a failover.
 //! * `protection`: what the specs of services do to a volume's settings.
 //! * `writers`, `nested`: second writers, and an image's anonymous volumes inside named ones.
 //! * `review`: the warnings of these three about a new spec.
@@ -34,6 +35,7 @@ pub mod restore;
 pub mod restore_target;
 pub mod review;
 pub mod stamps;
+pub mod standby_images;
 pub mod stranded;
 #[cfg(test)]
 mod tests;

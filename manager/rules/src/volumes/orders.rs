@@ -1,7 +1,7 @@
 //! What a node is told about volumes. Credentials go only to the node that needs them, and only for
 //! that long.
 
-use super::{commands, rehearsal};
+use super::{commands, rehearsal, standby_images};
 use shoal_model::volume::feed::{GroupMember, Peer, VolumeOrder, VolumeOrders};
 use shoal_model::volume::place::{RepositoryLocation, is_same_place};
 use shoal_model::volume::{DataSource, Repository, Step, VolumePolicy};
@@ -51,6 +51,7 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
     VolumeOrder {
         rehearsal: rehearsal::order(state, volume, node_id).map(Box::new),
         volume: sent,
+        registry_auths: standby_images::registry_auths(state, volume, node_id),
         peers: parties(volume).into_iter().filter_map(peer).collect(),
         backup_credentials: written.or(checked).and_then(|it| state.volume_credentials(it).ok()),
         may_create_repository: written

@@ -169,6 +169,7 @@ async fn with_database(holder_state: NodeState) -> World {
         problem: None,
         snapshots: Vec::new(),
         serial: None,
+        images: Vec::new(),
     });
     create(&world, Object::Volume(Box::new(volume))).await;
     world

@@ -88,6 +88,7 @@ async fn a_task_without_its_holder_is_offered_the_best_copy_with_its_age() {
         problem: None,
         snapshots: Vec::new(),
         serial: None,
+        images: Vec::new(),
     };
     volume.status.copies = vec![copy(near, 12), copy(far, 40)];
     let nodes = [testing::node(holder), testing::ready_node(near), testing::ready_node(far)];

@@ -142,6 +142,8 @@ impl World {
             is_copy_damaged: self.volume_agents.damaged.contains(&node_id),
             copy_serial: None,
             newer_copy: None,
+            images: volume.status.images.clone(),
+            image_problem: None,
         }
     }
 

@@ -147,6 +147,8 @@ fn report(size_bytes: u64) -> VolumeReport {
         is_copy_damaged: false,
         copy_serial: None,
         newer_copy: None,
+        images: Vec::new(),
+        image_problem: None,
     }
 }
 

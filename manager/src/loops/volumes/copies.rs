@@ -143,6 +143,7 @@ fn choose(
             problem: None,
             snapshots: Vec::new(),
             serial: None,
+            images: Vec::new(),
         });
         good.extend(new.take(count - good.len()));
         if good.len() < count {

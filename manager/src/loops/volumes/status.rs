@@ -9,7 +9,7 @@ use shoal_rules::task::in_rotation;
 use shoal_rules::volumes::changes::{end_operation, forget_history, keep_snapshots, set_policy};
 use shoal_rules::volumes::commands::is_declared_by_deployer;
 use shoal_rules::volumes::stamps::confirmed_epoch;
-use shoal_rules::volumes::{group, protection};
+use shoal_rules::volumes::{group, protection, standby_images};
 use shoal_rules::{Pass, preview};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -41,20 +41,24 @@ pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
     let mut copies = std::mem::take(&mut volume.status.copies);
     copies.retain(|copy| inputs.state.node(copy.node_id).is_some());
     for copy in &mut copies {
-        let own = inputs.report(volume, copy.node_id).and_then(|report| report.copy.as_ref());
+        let report = inputs.report(volume, copy.node_id);
+        let own = report.and_then(|report| report.copy.as_ref());
         let mut problems = held.into_iter().flat_map(|it| &it.copy_problems);
         let sending =
             problems.find(|(id, _)| *id == copy.node_id).map(|(_, problem)| problem.clone());
         if let Some(own) = own {
             copy.as_of = own.as_of;
             copy.serial = own.serial;
+            copy.images.clone_from(&own.images);
             copy.snapshots.clone_from(&own.snapshots);
-            copy.problem = own.problem.clone().or(sending);
+            let fetching = own.as_of.and(report).and_then(|report| report.image_problem.clone());
+            copy.problem = own.problem.clone().or(sending).or(fetching);
         } else if sending.is_some() {
             copy.problem = sending;
         }
     }
     volume.status.copies = copies;
+    volume.status.images = standby_images::needed(inputs.state, volume);
     if inputs.state.feature_level() >= level::V0_2 {
         take_shortages(inputs, volume);
         take_damaged_copies(inputs, volume);
@@ -118,6 +122,24 @@ pub(super) fn raise_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     volume.status.doubt = Some(Doubt::PutBack(standby));
     let why = "a standby has newer data than the volume's node; see `shoal status`";
     end_operation(volume, Some(why.to_owned()), inputs.now);
+}
+
+/// Ends that doubt if the holder's disk has come forward again for the whole group, as when the
+/// original of a clone returns. Both nodes must say so now: a copy that is lost proves nothing.
+pub(super) fn withdraw_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
+    let is_level = |member: &Volume| {
+        let Some(standby) = member.newer_copy() else { return true };
+        let sent = inputs.report(member, member.node_id).and_then(|report| report.sent);
+        let received =
+            inputs.report(member, standby).and_then(|report| report.copy.as_ref()?.serial);
+        member.status.operation.is_none() && received.is_some() && received <= sent
+    };
+    let mut others = volume.status.together.iter().filter_map(|id| inputs.state.volume(*id));
+    // A holder that still counts as down would fail over at once.
+    let is_due = volume.newer_copy().is_some() && inputs.answers(volume.node_id);
+    if is_due && is_level(volume) && others.all(|other| is_level(other)) {
+        volume.status.doubt = None;
+    }
 }
 
 /// Ends the doubt about a recovered record, once the disks agree with it.

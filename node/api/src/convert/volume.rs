@@ -58,6 +58,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
     let name = |id: NodeId| around.map(|it| it.node_name(id)).unwrap_or_default();
     let slot = |it: &SlotKey| wire::Slot { service_id: it.service_id.to_string(), slot: it.slot };
     let copy = |it: &StandbyCopy| wire::StandbyCopy {
+        lacks_images: volume.status.images.iter().any(|image| !it.images.contains(image)),
         node_id: it.node_id.to_string(),
         node: name(it.node_id),
         as_of: it.as_of.map(rfc3339),

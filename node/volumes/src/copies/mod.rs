@@ -12,9 +12,11 @@ pub(crate) mod moves;
 mod scrub;
 mod serials;
 mod standby;
+mod task_images;
 mod wire;
 
 pub(crate) use forget::Forgetter;
 pub(crate) use groups::send;
-pub(crate) use serials::find_newer;
+pub(crate) use serials::{find_newer, report_sent};
 pub(crate) use standby::{keep, promote, receive, set_aside, watch_binds};
+pub(crate) use task_images::fetch_images;

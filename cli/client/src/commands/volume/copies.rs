@@ -189,7 +189,10 @@ fn awaited(volume: &Volume) -> Option<String> {
     } else if volumes::missing_copies(volume) > 0 {
         Some("looking for a node for a copy".to_owned())
     } else if fails_over && !volume.failover_armed {
-        Some("waiting until failover is armed".to_owned())
+        Some(match volume.copies.iter().find(|copy| copy.lacks_images) {
+            Some(copy) => format!("fetching the tasks' images to {}", copy.node),
+            None => "waiting until failover is armed".to_owned(),
+        })
     } else {
         volume.problem.as_ref().map(|_| "checking the settings".to_owned())
     }
@@ -201,8 +204,8 @@ fn problem(volume: &Volume) -> Option<String> {
     } else if volume.operation.is_some() {
         None
     } else {
-        // The first copy takes as long as its data needs.
-        let is_copied = volume.copies.iter().all(|copy| copy.as_of.is_some());
+        // The first copy and the images take as long as their bytes need.
+        let is_copied = volume.copies.iter().all(|copy| copy.as_of.is_some() && !copy.lacks_images);
         volumes::problems(volume).next().or(volumes::not_armed(volume).filter(|_| is_copied))
     }
 }

@@ -1,9 +1,12 @@
 //! Which copy a failover takes, and when the leader may make one by itself.
 
 use super::fixture::{NOW, armed, bound, in_use, node, state_with, user, volume, with, with_btrfs};
+use crate::volumes::changes::operation;
 use crate::volumes::failover::{NoFailover, automatic, plan};
+use crate::volumes::put_back::passed_over;
 use shoal_model::node::ManagerStatus;
 use shoal_model::volume::DataSource;
+use shoal_model::volume::found::Doubt;
 use shoal_model::{Cluster, ClusterSpec, NodeState, OperationId, RaftNodeId, testing};
 use shoal_store::Entity;
 use std::sync::Arc;
@@ -90,4 +93,29 @@ fn a_volume_with_copies_never_starts_empty_on_a_node_that_has_none() {
     data.policy.apart = true;
     let flaws = plan(&in_use(&data), &data, &with_btrfs(3), true).flaws;
     assert!(matches!(flaws[..], [NoFailover::NoCopyOnNode { .. }]), "{flaws:?}");
+}
+
+#[test]
+fn an_automatic_failover_needs_a_standby_with_every_image() {
+    let mut data = armed(60, &[(2, 1), (3, 9)]);
+    data.status.images = vec!["db".to_owned(), "files".to_owned()];
+    data.status.copies[0].images = vec!["db".to_owned()];
+    assert!(automatic(&in_use(&data), &data, NOW).unwrap_err().awaits_images());
+    data.status.copies[1].images = data.status.images.clone();
+    assert_eq!(automatic(&in_use(&data), &data, NOW).unwrap().target, node(3));
+}
+
+#[test]
+fn a_newer_copy_waits_for_the_operator_and_is_kept_unless_it_is_chosen() {
+    let mut data = armed(60, &[(2, 1), (3, 9)]);
+    data.status.doubt = Some(Doubt::PutBack(node(2)));
+    assert!(automatic(&in_use(&data), &data, NOW).is_err());
+    // That holds even if the record no longer counts the copy.
+    data.status.copies[0].as_of = None;
+    let kept = |source, target| {
+        let begun = operation(OperationId::from_bits(1), source, node(target), NOW);
+        passed_over(&in_use(&data), &data, &begun).map(|former| former.node_id)
+    };
+    assert_eq!(kept(DataSource::Copy, 2), None);
+    assert_eq!([kept(DataSource::Copy, 3), kept(DataSource::Empty, 1)], [Some(node(2)); 2]);
 }

@@ -43,6 +43,7 @@ pub(super) fn armed(within_s: u64, copies: &[(u128, i64)]) -> Volume {
         problem: None,
         snapshots: Vec::new(),
         serial: None,
+        images: Vec::new(),
     }));
     data
 }
