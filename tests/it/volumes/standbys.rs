@@ -63,6 +63,11 @@ mod ci {
     }
 
     #[test]
+    fn root_a_holder_that_is_put_back_never_overwrites_its_newer_standby() {
+        with_cluster(1, 1, async |test| play(test, "volumes/put_back", &[]).await);
+    }
+
+    #[test]
     fn root_hostile_snapshots_reach_nothing_and_never_count() {
         story_without_disks(1, 2, "on_btrfs hostile");
     }
