@@ -214,6 +214,7 @@ fn holding(volume: &Volume, reported: Held) -> Held {
         freeze_problem,
         check,
         is_foreign,
+        listening,
     } = reported;
     let status = &volume.status;
     let size_bytes = size_bytes.map(|size| {
@@ -237,6 +238,7 @@ fn holding(volume: &Volume, reported: Held) -> Held {
         check,
         freeze_problem: freeze_problem.as_deref().map(text),
         is_foreign,
+        listening,
     }
 }
 

@@ -201,6 +201,9 @@ pub struct Backups {
     /// tried again.
     #[serde(default, with = "Added::<9, 28>")]
     pub cancelled: Option<OperationId>,
+    /// The first backup could not wait until the volume's service had settled, so another follows.
+    #[serde(default, with = "Added::<10, 360>")]
+    pub is_provisional: bool,
 }
 
 /// What came before the backups that are too small.

@@ -196,6 +196,20 @@ pub struct Held {
     /// preview's label.
     #[serde(default, with = "Added::<9, 821>")]
     pub is_foreign: bool,
+    #[serde(default, with = "Added::<10, 361>")]
+    pub listening: Listening,
+}
+
+/// Whether the tasks that write a volume take connections. The images of databases open their port
+/// only after they have set their files up. A holder looks while a first backup waits for that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub enum Listening {
+    /// Nothing says that any of them should.
+    #[default]
+    Unknown,
+    /// None does, although one exposes a port.
+    NotYet,
+    Yes,
 }
 
 /// How far the target of an operation is.

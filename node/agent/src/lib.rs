@@ -84,6 +84,7 @@ pub use clock::AgentClock;
 pub use disk::{AgentDisk, FileDisk};
 pub use engine::EngineRuntime;
 pub use lease::Grant;
+pub use listening::is_deaf;
 pub use network::{AgentNetwork, NetworkSink, SinkError};
 pub use runtime::{RuntimeError, TaskRuntime};
 pub use saved_network::SavedNetwork;

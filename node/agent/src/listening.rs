@@ -25,8 +25,8 @@ pub(crate) async fn wait(pid: u32, limit: Duration) {
     }
 }
 
-/// Whether the process runs, but nothing listens in its network namespace.
-fn is_deaf(pid: u32) -> bool {
+/// Whether the process runs, but nothing listens in its network namespace. Blocks.
+pub fn is_deaf(pid: u32) -> bool {
     let mut runs = false;
     for (name, state) in TABLES {
         let Ok(file) = std::fs::File::open(format!("/proc/{pid}/net/{name}")) else { continue };

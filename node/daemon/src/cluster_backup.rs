@@ -8,17 +8,14 @@ use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_manager::manager::{RandomIds, write_backup};
 use shoal_model::control::ControlRequest;
-use shoal_model::control::request::{
-    BackUpCluster, EndClusterBackup, EndClusterCheck, EndClusterRehearsal,
-};
+use shoal_model::control::request::{EndClusterBackup, EndClusterCheck, EndClusterRehearsal};
 use shoal_model::error::{ReportedError, chain, printable};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::Repository;
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::status::MadeBackup;
-use shoal_model::{Cluster, NodeId, OperationId, Timestamp, level};
-use shoal_rules::CLOCK_SETBACK_MAX;
+use shoal_model::{Cluster, NodeId, OperationId, level};
 use shoal_rules::IdSource as _;
 use shoal_store::State;
 use shoal_volumes::VolumeError;
@@ -29,8 +26,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How often the daemon looks whether a backup is due, or still wanted. That reads only its own
-/// memory.
+/// How often the daemon looks whether a backup is wanted. That reads only its own memory.
 const PERIOD: Duration = Duration::from_millis(500);
 /// How long a backup waits for images from other nodes. The next one finds those that have arrived.
 const GATHERING_MAX: Duration = Duration::from_secs(30 * 60);
@@ -188,25 +184,22 @@ impl ClusterBackups<'_> {
             shoal_spawn::beat::pause(PERIOD).await;
             let Some((manager, node_id)) = self.leader() else { continue };
             let state = manager.store().view();
-            let request: ControlRequest = match wanted(&state) {
-                None if is_due(&state) => {
-                    BackUpCluster(OperationId::from_bits(RandomIds.bits())).into()
-                }
-                None => continue,
-                Some(id) => tokio::select! {
-                    made = self.make(state, node_id) => {
-                        let outcome = made.map_err(BackupError::report);
-                        match &outcome {
-                            Ok(made) => tracing::info!(snapshot = made.snapshot, "the cluster's state was backed up"),
-                            Err(err) => tracing::error!(quote = err.message, "failed to back up the cluster's state"),
-                        }
-                        EndClusterBackup { id, outcome }.into()
-                    }
-                    () = self.unwanted(id) => continue,
-                },
+            let Some(id) = wanted(&state) else { continue };
+            let outcome = tokio::select! {
+                made = self.make(state, node_id) => made.map_err(BackupError::report),
+                () = self.unwanted(id) => continue,
             };
+            match &outcome {
+                Ok(made) => {
+                    tracing::info!(snapshot = made.snapshot, "the cluster's state was backed up");
+                }
+                Err(err) => {
+                    tracing::error!(quote = err.message, "failed to back up the cluster's state");
+                }
+            }
+            let request = ControlRequest::from(EndClusterBackup { id, outcome });
             if let Err(err) = manager.control().answer(node_id, request).await {
-                tracing::debug!(%err, "failed to record a step of the cluster's backup");
+                tracing::debug!(%err, "failed to record the end of the cluster's backup");
             }
         }
     }
@@ -303,19 +296,6 @@ async fn check(state: &State, repository: &Repository) -> Result<CheckVerdict, B
 
 fn wanted(state: &State) -> Option<OperationId> {
     state.cluster()?.backups.wanted
-}
-
-fn is_due(state: &State) -> bool {
-    let Some(cluster) = state.cluster() else { return false };
-    let handled_until = cluster.backups.handled_until;
-    let schedule = cluster.backup_policy.as_ref().and_then(|policy| policy.schedule.as_ref());
-    let now = Timestamp::from(SystemTime::now());
-    // A backup brings the schedule back to a clock that was corrected. It would otherwise wait for
-    // the wrong date.
-    let is_set_back = handled_until.since(now) > CLOCK_SETBACK_MAX;
-    schedule
-        .and_then(|it| it.next_after(handled_until))
-        .is_some_and(|next| next <= now || is_set_back)
 }
 
 /// The images that services run or can roll back to, each with whether one runs it.

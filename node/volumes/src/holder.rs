@@ -5,7 +5,7 @@ use crate::error::{Result, VolumeError};
 use crate::holdings::Holdings;
 use crate::jobs::Retries;
 use crate::orders::{Guard, is_present_data};
-use crate::{backup, copies, former, images, moving};
+use crate::{backup, copies, former, images, moving, settling};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_engine::{Gate, LocalVolume};
@@ -136,6 +136,7 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
         images::tend(context, &local).boxed(),
         context.follow(check_wanted, |id| check_repository(context, id).boxed()),
         measure(context, &local),
+        settling::watch(context).boxed(),
     );
 }
 

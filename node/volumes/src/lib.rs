@@ -54,6 +54,7 @@ mod restic;
 mod restore;
 mod retention;
 mod round;
+mod settling;
 mod supervisor;
 mod target;
 mod tidy;

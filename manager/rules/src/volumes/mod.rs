@@ -12,6 +12,7 @@
 //! * `namesakes`: the volumes that two stacks would share because their names nest.
 //! * `placement`: which nodes can have a volume.
 //! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
+//! * `schedule`, `first_backup`: when a backup is due.
 //! * `rehearsal`: what a rehearsal consists of, and which node does it.
 //! * `stamps`: where the disks know more than the records.
 //! * `put_back`: what becomes of a standby copy that is newer than its holder's data.
@@ -23,6 +24,7 @@ pub mod changes;
 mod choice;
 pub mod commands;
 pub mod failover;
+pub mod first_backup;
 pub mod group;
 pub(crate) mod namesakes;
 pub mod nested;
@@ -34,6 +36,7 @@ pub mod rehearsal;
 pub mod restore;
 pub mod restore_target;
 pub mod review;
+pub mod schedule;
 pub mod stamps;
 pub mod standby_images;
 pub mod stranded;

@@ -7,29 +7,15 @@ use shoal_model::command::{Object, StoreAction};
 use shoal_model::error::ReportedError;
 use shoal_model::volume::status::{BackupRecord, Backups, MadeBackup};
 use shoal_model::volume::{BackupPolicy, DataSource, Repository};
-use shoal_model::{OperationId, Timestamp, Volume, level};
-use shoal_rules::task::in_rotation;
+use shoal_model::{Cluster, OperationId, Timestamp, Volume, level};
+use shoal_rules::Pass;
 use shoal_rules::volumes::changes::{backed_up_with, fail_backup, update};
-use shoal_rules::volumes::commands;
-use shoal_rules::{CLOCK_SETBACK_MAX, Pass};
+use shoal_rules::volumes::{commands, first_backup, schedule};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A holder that is down may be making the backup all the same, so it is waited for this long.
 const HOLDER_GRACE: Duration = Duration::from_secs(60);
-
-/// Bounds of the wait after a failed backup. It is as long as the backup is overdue, and so
-/// doubles.
-const RETRY_MIN: Duration = Duration::from_secs(60);
-const RETRY_MAX: Duration = Duration::from_secs(3_600);
-
-/// The first backup of a declaration begins when a task has served for this long, and is tried
-/// again this soon.
-const FIRST_WAIT: Duration = Duration::from_secs(3);
-/// For this long after it, an empty backup is repeated if the task has filled the volume meanwhile.
-const FIRST_FILLING_MAX: Duration = Duration::from_secs(600);
-/// The disk space that an empty volume can take for its directories.
-const EMPTY_BYTES_MAX: u64 = 64 << 10;
 
 /// Restored data is backed up after this time, in which a wrong restore can be undone without
 /// leaving a backup of it.
@@ -57,6 +43,25 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     }
 }
 
+/// Asks for a backup of the cluster's state when one is due. The leader's daemon makes it.
+pub(super) fn plan_cluster(inputs: &Inputs<'_>, pass: &mut Pass) {
+    let idle = inputs.state.cluster().filter(|cluster| cluster.backups.wanted.is_none());
+    let Some(stored) = idle else { return };
+    let Some(policy) = &stored.backup_policy else { return };
+    let times = policy.schedule.as_ref();
+    let mut backups = stored.backups.clone();
+    schedule::follow_clock(&mut backups, inputs.now);
+    match schedule::due_at(&backups, times) {
+        Some(due) if due > inputs.now => pass.wake_after(due.since(inputs.now)),
+        Some(_) => schedule::begin(&mut backups, times, inputs.new_id(), inputs.now),
+        None => {}
+    }
+    if backups != stored.backups {
+        let cluster = Cluster { backups, ..Cluster::clone(stored) };
+        pass.actions.push(StoreAction::Update(Object::Cluster(Box::new(cluster))));
+    }
+}
+
 /// Adds to the actions of a pass: each backup that they begin is also wanted of the other volumes
 /// of its group.
 pub(super) fn take_groups_along(inputs: &Inputs<'_>, actions: &mut Vec<StoreAction>) {
@@ -72,13 +77,13 @@ pub(super) fn take_groups_along(inputs: &Inputs<'_>, actions: &mut Vec<StoreActi
     }
     for volume in actions.iter_mut().filter_map(updated_volume) {
         if let Some(id) = ids.remove(&volume.id) {
-            want(volume, id, inputs.now);
+            want(inputs, volume, id);
         }
     }
     for (volume_id, id) in ids {
         let Some(stored) = inputs.state.volume(volume_id) else { continue };
         let mut volume = Volume::clone(stored);
-        want(&mut volume, id, inputs.now);
+        want(inputs, &mut volume, id);
         actions.push(update(volume));
     }
 }
@@ -87,17 +92,16 @@ fn updated_volume(action: &mut StoreAction) -> Option<&mut Volume> {
     if let StoreAction::Update(Object::Volume(volume)) = action { Some(volume) } else { None }
 }
 
-/// All times that were missed make one backup together.
-fn want(volume: &mut Volume, id: OperationId, now: Timestamp) {
+fn want(inputs: &Inputs<'_>, volume: &mut Volume, id: OperationId) {
     let Some(policy) = &volume.policy.backup else { return };
+    let is_early = settled_at(inputs, volume).is_none_or(|at| at > inputs.now);
     let backups = &mut volume.status.backups;
-    backups.wanted = Some(id);
     if backups.last_success.is_none() && volume.declared.backup.is_some() {
-        backups.first_tried_at.get_or_insert(now);
+        backups.first_tried_at.get_or_insert(inputs.now);
+        backups.is_provisional = inputs.state.feature_level() >= level::V0_3;
     }
-    if scheduled_after(policy, backups.handled_until).is_some_and(|next| next <= now) {
-        backups.handled_until = now;
-    }
+    backups.is_provisional &= is_early;
+    schedule::begin(backups, policy.schedule.as_ref(), id, inputs.now);
 }
 
 /// A job that a node has reported to be over, and how it has ended.
@@ -158,6 +162,9 @@ fn record(
         let trouble = shrinkage.describe(made.size_bytes, policy.size_bytes_min);
         made.warn(&format!("the backup {trouble}"));
     }
+    if backups.is_provisional && backups.last_success.is_none() {
+        made.warn(first_backup::UNSETTLED);
+    }
     backups.succeed(BackupRecord { id, at: inputs.now, made });
 }
 
@@ -171,20 +178,16 @@ fn accept_size(backups: &mut Backups, policy: &BackupPolicy) {
 
 fn begin_if_due(inputs: &Inputs<'_>, volume: &mut Volume, policy: &BackupPolicy, pass: &mut Pass) {
     let now = inputs.now;
-    if volume.status.backups.handled_until.since(now) > CLOCK_SETBACK_MAX {
-        volume.status.backups.handled_until = now;
-    }
+    schedule::follow_clock(&mut volume.status.backups, now);
     if !is_possible(inputs, volume) {
         return;
     }
-    let backups = &volume.status.backups;
-    let next = scheduled_after(policy, backups.handled_until);
-    let retry = next.and(backups.fault()).map(|failure| {
-        failure.at.plus(failure.at.since(backups.handled_until).clamp(RETRY_MIN, RETRY_MAX))
-    });
-    let first = first_time(inputs, volume, policy);
-    let restored = next.and_then(|_| time_after_restore(inputs, volume, policy));
-    let Some(mut due) = [next, retry, first, restored].into_iter().flatten().min() else { return };
+    let next = schedule::due_at(&volume.status.backups, policy.schedule.as_ref());
+    let next = next.filter(|_| !first_backup::is_awaited(inputs.state, volume));
+    let settled_at = settled_at(inputs, volume);
+    let first = first_backup::due_at(inputs.state, volume, settled_at);
+    let restored = next.and(settled_at).and_then(|_| time_after_restore(volume));
+    let Some(mut due) = [next, first, restored].into_iter().flatten().min() else { return };
     if backed_up_with(inputs.state, volume)
         .iter()
         .any(|other| other.status.backups.wanted.is_some())
@@ -195,7 +198,7 @@ fn begin_if_due(inputs: &Inputs<'_>, volume: &mut Volume, policy: &BackupPolicy,
     if due > now {
         return pass.wake_after(due.since(now));
     }
-    want(volume, inputs.new_id(), now);
+    want(inputs, volume, inputs.new_id());
 }
 
 fn scheduled_after(policy: &BackupPolicy, time: Timestamp) -> Option<Timestamp> {
@@ -204,58 +207,17 @@ fn scheduled_after(policy: &BackupPolicy, time: Timestamp) -> Option<Timestamp> 
 
 /// When restored or adopted data is due. Until then, the newest backup holds the data that the user
 /// has rejected.
-fn time_after_restore(
-    inputs: &Inputs<'_>,
-    volume: &Volume,
-    policy: &BackupPolicy,
-) -> Option<Timestamp> {
+fn time_after_restore(volume: &Volume) -> Option<Timestamp> {
     let status = &volume.status;
     let replaced_at = status.history_began_at;
     let is_untried = status.backups.last_success.as_ref()?.at < replaced_at
         && status.backups.last_failure.as_ref().is_none_or(|failure| failure.at <= replaced_at);
     let is_reset =
         status.last_operation.as_ref().is_some_and(|last| last.source == DataSource::Empty);
-    let is_due = is_untried && !is_reset && status.operation.is_none();
-    (is_due && settled_at(inputs, volume, policy).is_some())
-        .then(|| replaced_at.plus(RESTORED_WAIT))
+    (is_untried && !is_reset).then(|| replaced_at.plus(RESTORED_WAIT))
 }
 
-/// When the first backup of a declaration is due. A command that turns backups on asks for the
-/// first one itself.
-fn first_time(inputs: &Inputs<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Timestamp> {
-    let declared = volume.declared.backup.as_ref()?;
-    if declared.repository.location != policy.repository.location
-        || inputs.state.feature_level() < level::V0_2
-        || volume.status.operation.is_some()
-    {
-        return None;
-    }
-    let backups = &volume.status.backups;
-    let last_try = match (&backups.last_success, &backups.last_failure) {
-        (None, None) => None,
-        (None, Some(_)) => Some(backups.fault()?.at),
-        (Some(last), None) if last.made.size_bytes == 0 => {
-            let is_early = last.at.since(backups.first_tried_at?) < FIRST_FILLING_MAX;
-            let is_filled = volume.status.size_bytes > Some(EMPTY_BYTES_MAX);
-            Some((is_early && is_filled).then_some(last.at)?)
-        }
-        (Some(_), _) => return None,
-    };
-    let retry = last_try.map(|at| {
-        let overdue = at.since(backups.first_tried_at.unwrap_or(at));
-        at.plus(overdue.clamp(FIRST_WAIT, RETRY_MAX))
-    });
-    Some(settled_at(inputs, volume, policy)?.plus(FIRST_WAIT)).max(retry)
-}
-
-/// Since when the volume is worth a first backup. `None`: its tasks are still starting, or a
-/// command needs one.
-fn settled_at(inputs: &Inputs<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Timestamp> {
-    let state = inputs.state;
-    let serving = state.volume_tasks(volume.id).filter(|task| in_rotation(state, task));
-    let serving = serving.filter(|task| task.spec.writes(&volume.name) || policy.before.is_none());
-    // The record of a serving task last changed when it began to serve.
-    let since = serving.map(|task| task.meta.updated_at).min();
-    let is_at_rest = state.volume_user(volume).is_none() && policy.before.is_none();
-    since.or(is_at_rest.then_some(volume.meta.created_at))
+/// A holder that has not reported to this leader yet may have a database that is still starting.
+fn settled_at(inputs: &Inputs<'_>, volume: &Volume) -> Option<Timestamp> {
+    first_backup::settled_at(inputs.state, volume, inputs.held(volume)?.listening)
 }

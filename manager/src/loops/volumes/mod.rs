@@ -1,4 +1,5 @@
-//! Keeps each volume as its policy and its operation ask.
+//! Keeps each volume as its policy and its operation ask, and says when a backup is due, also of
+//! the cluster's state.
 //!
 //! A pass changes a copy of the volume in stages, each a pure function, and writes it back if it
 //! differs. The loop stops tasks, and never makes or places one: the orchestrator replaces them,
@@ -106,6 +107,7 @@ fn plan_volume(inputs: &Inputs<'_>, stored: &Volume, failover: Option<Operation>
     status::raise_doubt(inputs, &mut volume);
     status::take_reports(inputs, &mut volume);
     status::settle_doubt(inputs, &mut volume);
+    status::withdraw_doubt(inputs, &mut volume);
     status::note_group(inputs, &mut volume);
     status::settle_former(inputs, &mut volume, &mut pass);
     failover::arm(inputs, &mut volume);
@@ -194,6 +196,13 @@ impl Reconciler for VolumeLoop {
             {
                 state.tasks_by_service(service.id).for_each(|task| self.note_task(task, state));
             }
+            // A first backup waits for the end of a deployment.
+            Some(Entity::Stack(stack)) => {
+                let own = state.volumes().filter(|volume| {
+                    volume.policy.backup.is_some() && volume.stack() == Some(stack.name.as_str())
+                });
+                self.dirty.extend(own.map(|volume| volume.id));
+            }
             Some(Entity::Node(node)) => {
                 self.dirty.extend(state.volumes_concerning(node.id).map(|volume| volume.id));
                 self.dirty.extend(&self.copied);
@@ -252,6 +261,8 @@ impl Reconciler for VolumeLoop {
         let refenced =
             refenced.into_values().map(|it| StoreAction::Update(Object::Task(Box::new(it))));
         let wake_after = self.alarms.values().min().map(|at| at.saturating_sub(now.elapsed));
-        Pass { actions: refenced.chain(actions).collect(), wake_after }
+        let mut pass = Pass { actions: refenced.chain(actions).collect(), wake_after };
+        backups::plan_cluster(&inputs, &mut pass);
+        pass
     }
 }

@@ -1,0 +1,58 @@
+//! Tells the leader whether a volume's tasks take connections yet, while its first backup waits.
+
+use crate::context::Context;
+use shoal_engine::VolumeRun;
+use shoal_engine::config::NetworkMode;
+use shoal_model::volume::feed::{Listening, VolumeOrder};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// Bounds of the pause between two looks. It is a tenth of the time for which the same containers
+/// have run.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Runs for as long as the node holds the volume.
+pub(crate) async fn watch(context: &Context) {
+    let name = context.volume().name;
+    let mut order = context.order.clone();
+    while order.wait_for(is_wanted).await.is_ok() {
+        let mut since = Instant::now();
+        while is_wanted(&order.borrow()) {
+            let runs = context.engine.volume_runs(&name);
+            let mut listening = Listening::Unknown;
+            for run in &runs {
+                listening = listening.max(look(context, run).await);
+            }
+            context.report_held(|held| held.listening = listening);
+            let pause = (since.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX);
+            if timeout(pause, context.engine.volume_runs_changed(&name, &runs)).await.is_ok() {
+                since = Instant::now();
+            }
+        }
+        context.report_held(|held| held.listening = Listening::Unknown);
+    }
+}
+
+fn is_wanted(order: &VolumeOrder) -> bool {
+    let backups = &order.volume.status.backups;
+    order.volume.policy.backup.is_some()
+        && (backups.last_success.is_none() || backups.is_provisional)
+}
+
+async fn look(context: &Context, run: &VolumeRun) -> Listening {
+    let Ok(info) = context.engine.inspect(&run.container.to_string()).await else {
+        return Listening::Unknown;
+    };
+    // The sockets of the host's network say nothing about the task.
+    if !run.is_task || !run.writes || matches!(info.network_mode, NetworkMode::Host) {
+        return Listening::Unknown;
+    }
+    let pid = info.state.pid;
+    let is_deaf = shoal_spawn::spawn_blocking(move || pid == 0 || shoal_agent::is_deaf(pid));
+    match is_deaf.await {
+        Ok(false) => Listening::Yes,
+        _ if info.config.exposed_ports.is_empty() => Listening::Unknown,
+        _ => Listening::NotYet,
+    }
+}
