@@ -172,6 +172,8 @@ impl User {
             release: Default::default(),
             build_log: None,
             dialect: Default::default(),
+            from_backups: None,
+            lists: Default::default(),
         })
     }
 

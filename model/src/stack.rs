@@ -209,7 +209,7 @@ pub struct DeployOptions {
     /// has.
     #[serde(default, with = "Setting::<9, 761>")]
     pub expires_after_ms: Option<u64>,
-    /// The user accepts that services start without data that they have now.
+    /// The user accepts that services start without data that they have now, or that backups have.
     #[serde(default, with = "Added::<10, 220>")]
     pub ignore_existing_data: bool,
 }

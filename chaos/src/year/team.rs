@@ -90,6 +90,8 @@ impl Team {
             release: Default::default(),
             build_log: Some(Redacted("the log of a build".to_owned())),
             dialect: Default::default(),
+            from_backups: None,
+            lists: Default::default(),
         })
         .await;
         let ended = |state: &State| {

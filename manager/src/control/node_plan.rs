@@ -37,7 +37,7 @@ impl Handler for PlanDrain {
                 copy.apply(vec![StoreAction::Update(Object::Node(Box::new(node)))])
                     .map_err(refusal)?;
             }
-            outcome(call.state, copy, goes_on).map(moves_only)
+            outcome(call.state, &mut copy, goes_on).map(moves_only)
         })
         .await
     }
@@ -82,7 +82,7 @@ impl Handler for PlanNodeLoss {
                 target.into_iter().for_each(|node_id| copy.assume_holder(volume, node_id));
                 loss.volumes.push(what_is_left(state, volume, target));
             }
-            loss.services = moves_only(outcome(state, copy, goes_on)?);
+            loss.services = moves_only(outcome(state, &mut copy, goes_on)?);
             Ok(loss)
         })
         .await

@@ -34,7 +34,7 @@ impl Handler for PlanChanges {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
         with_forecast(call, move |call, mut forecast, goes_on| {
             let mut warnings = make_changes(self, call, &mut forecast, goes_on)?;
-            let mut plans = outcome(call.state, forecast, goes_on)?;
+            let mut plans = outcome(call.state, &mut forecast, goes_on)?;
             for plan in &mut plans {
                 let own = plan.after.as_ref().and_then(|spec| warnings.remove(&spec.name));
                 plan.warnings = own.unwrap_or_default();
@@ -96,12 +96,12 @@ pub(super) fn time_limit(cancel: &CancellationToken) -> impl Fn() -> bool {
 /// that was written.
 pub(super) fn outcome(
     before: &State,
-    mut forecast: Forecast,
+    forecast: &mut Forecast,
     goes_on: &dyn Fn() -> bool,
 ) -> Result<Vec<ServicePlan>, Failure> {
     let declared = forecast.state.clone();
     let mut unfinished = true;
-    let fits = fits_in_memory(&forecast);
+    let fits = fits_in_memory(forecast);
     while fits && unfinished && goes_on() {
         unfinished = forecast.step().map_err(refusal)?;
     }

@@ -34,7 +34,7 @@ impl Handler for PlanRebalance {
                 copy.apply(requests(call.state, &[id], call.context.clock.now()))
                     .map_err(refusal)?;
             }
-            outcome(call.state, copy, goes_on).map(moves_only)
+            outcome(call.state, &mut copy, goes_on).map(moves_only)
         })
         .await
     }

@@ -18,6 +18,7 @@ use shoal_model::object::StoreObject as _;
 use shoal_model::release::Release;
 use shoal_model::stack::{self, Dialect, Item, Stack, StackBasis};
 use shoal_model::{DeploymentId, Service};
+use shoal_rules::deployment::new_volumes::{self, VolumePlan};
 use shoal_rules::deployment::order::Order;
 use shoal_rules::deployment::steps::Steps;
 use shoal_rules::deployment::{binds, canary, dialect, feasibility, project_paths, restoration};
@@ -195,6 +196,8 @@ impl Handler for RollBackStack {
             release: Release::default(),
             build_log: None,
             dialect: stack.dialect,
+            from_backups: None,
+            lists: Default::default(),
         };
         let state = call.context.fresh_view().await?;
         let mut deployed = request.handle(Call { state: &state, ..call }).await?;
@@ -243,7 +246,12 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     let outcome = plan::compute_aside(move || {
         try_version(&context, &state, &tried, answers, &plan::time_limit(&cancel))
     });
-    let (mut deployed, mut paths) = outcome.await?;
+    let (mut deployed, mut paths, mut volumes) = outcome.await?;
+    if volumes.halt.is_some() {
+        return Ok(Deployed { halt: volumes.halt, ..Deployed::default() });
+    }
+    deployed.warnings.append(&mut volumes.warnings);
+    deployed.restored_volumes.append(&mut volumes.notes);
     let folders = paths.to_make(call.state, &deployed.plans);
     deployed.warnings.extend(admission::notes(call.state, &folders));
     if request.plan {
@@ -253,18 +261,15 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     let made = host_paths::make(call.context, folders.clone()).await;
     paths.note_made(call.state, &folders, &made)?;
     let decide = |state: &State| {
-        let stack = next_stack(
-            state,
-            &admitted(call.context, state, &request)?,
-            &request,
-            call.context.author.clone(),
-        )?;
+        let steps = admitted(call.context, state, &request)?;
+        let stack = next_stack(state, &steps, &request, call.context.author.clone())?;
         let number = stack.current.number;
         let write =
             if request.follows.is_some() { StoreAction::Update } else { StoreAction::Create };
         let mut actions = creations(&request.name, request.id, request.staged, &request.items);
         actions.extend(seal(call.context.gate.is_some(), state, request.id, request.staged)?);
         actions.extend(paths.writes(state, &*call.context.ids));
+        actions.extend(volumes.writes(state, &steps)?);
         actions.push(write(Object::Stack(Box::new(stack))));
         Ok((actions, number))
     };
@@ -272,33 +277,36 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
 }
 
 /// Deploys the version on a copy of the store. `answers` say which paths the nodes have. In Swarm's
-/// dialect only a plan has a forecast, because there a service may wait for a node that is to come.
+/// dialect the forecast refuses nothing, because there a service may wait for a node to come.
 fn try_version(
     context: &Context,
     state: &State,
     request: &DeployStack,
     answers: PathAnswers,
     goes_on: &dyn Fn() -> bool,
-) -> Result<(Deployed, PathPlan), Failure> {
+) -> Result<(Deployed, PathPlan, VolumePlan), Failure> {
     let steps = steps(context, state, request)?;
     let stack = next_stack(state, &steps, request, None)?;
     let is_compose = stack.dialect == Dialect::Compose;
     let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
+    copy.apply(new_volumes::removals(state, &steps)).map_err(plan::refusal)?;
     let mut deployed = trial(&mut copy, &steps, stack)?;
     if !is_compose {
         deployed.warnings.extend(binds::warnings(state, &steps.items));
     }
     let paths = PathPlan::new(state, &steps.items, &deployed.unchanged, answers)?;
     copy.apply(paths.assumptions(state, steps.ids)).map_err(plan::refusal)?;
+    let has_new_volumes = new_volumes::is_plan_needed(state, &steps, request);
     if request.plan {
-        deployed.plans = plan::outcome(state, copy, goes_on)?;
-    } else if is_compose {
+        deployed.plans = plan::outcome(state, &mut copy, goes_on)?;
+    } else if is_compose || has_new_volumes {
         let end = Instant::now() + LOOK_AHEAD_MAX;
         // The loops plan again after a rejection, so a forecast that ends with one proves nothing.
-        deployed.plans =
-            plan::outcome(state, copy, &|| goes_on() && Instant::now() < end).unwrap_or_default();
+        let plans = plan::outcome(state, &mut copy, &|| goes_on() && Instant::now() < end);
+        deployed.plans = plans.ok().filter(|_| is_compose).unwrap_or_default();
     }
-    Ok((deployed, paths))
+    let volumes = has_new_volumes.then(|| VolumePlan::new(state, &copy.state, &steps, request));
+    Ok((deployed, paths, volumes.transpose()?.unwrap_or_default()))
 }
 
 /// As [`steps`], if the user may deploy all that the version has in this state.

@@ -17,10 +17,10 @@ use shoal_model::stack::{
 };
 use shoal_model::{Author, Labels, Meta, ServiceSpec, Timestamp, codec};
 use shoal_rules::access::Later;
-use shoal_rules::deployment::canary;
 use shoal_rules::deployment::order::{Order, is_deferred, is_restart_due, live, note_restarts};
 use shoal_rules::deployment::reversal::{self, has_rolled_itself_back};
 use shoal_rules::deployment::steps::{Steps, is_in_the_way, may_take};
+use shoal_rules::deployment::{canary, new_volumes};
 use shoal_rules::requests::stack::EXPIRY;
 use shoal_rules::{Failure, IdSource, Moment, Pass, service};
 use shoal_store::bounds::COMMAND_BYTES_MAX;
@@ -253,7 +253,10 @@ impl Entry {
         if self.stack.deployment.reversal.is_some() {
             return self.go_back(state, order, &later);
         }
-        self.release_all(steps, order, &later)?;
+        new_volumes::check(state, &self.stack, &order.services)?;
+        if order.awaited_volume.is_none() {
+            self.release_all(steps, order, &later)?;
+        }
         canary::note_readiness(&mut self.stack, order);
         self.finish(state)
     }

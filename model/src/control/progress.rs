@@ -190,6 +190,12 @@ pub struct Deployed {
     /// One sentence for each group of services that share a node, with the reason.
     #[serde(default, with = "Added::<10, 13>")]
     pub together: Vec<String>,
+    /// If it is set, nothing was committed, and the other fields are empty.
+    #[serde(default, with = "Added::<10, 365>")]
+    pub halt: Option<crate::volume::earlier::Halt>,
+    /// One sentence for each new volume that gets a backup.
+    #[serde(default, with = "Added::<10, 366>")]
+    pub restored_volumes: Vec<String>,
 }
 
 /// A stack that expires.

@@ -313,6 +313,13 @@ requests! {
         /// The dialect in which the file was read.
         #[serde(default, with = "crate::codec::Setting::<10, 11>")]
         dialect: crate::stack::Dialect,
+        /// Each new volume gets the newest backup that has its name, or its snapshot whose id
+        /// begins with one of these.
+        #[serde(default, with = "crate::codec::Setting::<10, 363>")]
+        from_backups: Option<Vec<String>>,
+        /// Those that earlier answers have asked for.
+        #[serde(default, with = "Added::<10, 364>")]
+        lists: crate::volume::earlier::EarlierLists,
     } -> Deployed;
     RollBackStack {
         name: String,

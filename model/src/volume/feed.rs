@@ -231,4 +231,8 @@ pub struct BackupQuery {
     pub credentials: Credentials,
     /// The name of a volume. `None`: all volumes.
     pub volume: Option<String>,
+    /// The node first gives the repository this long to open. The code of an error is then
+    /// `NotFound` if there is no repository, and `Unavailable` if it does not answer.
+    #[serde(default, with = "Added::<10, 362>")]
+    pub opens_within: Option<std::time::Duration>,
 }

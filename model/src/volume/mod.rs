@@ -1,6 +1,7 @@
 //! Volumes: where data lives.
 
 pub mod credentials;
+pub mod earlier;
 pub mod feed;
 mod mounting;
 pub mod place;

@@ -14,6 +14,7 @@
 //!   move. `images` keeps the btrfs image of a volume large enough.
 //! * `backup` makes backups with the program restic (`restic`). `round` backs several volumes up as
 //!   of one instant, and `retention` chooses the old backups to remove.
+//! * `settling` tells the leader whether tasks take connections, which a first backup waits for.
 //! * `restore` reads the backups that the leader has chosen. `rehearsal` tests a backup by
 //!   restoring it to spare volumes and running the user's command on them, in a container that is
 //!   made like a task's.

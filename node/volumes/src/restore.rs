@@ -17,13 +17,15 @@ use shoal_transport::{RpcStream, StreamError};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// A restore leaves a fortieth of the disk free, but this is enough on any disk.
 const RESERVE_BYTES_MAX: u64 = 5 << 30;
 const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(100);
 /// The most backups in a list, which travels in one frame.
 const LISTED_MAX: usize = 20_000;
+/// This ends before the caller's deadline, which would take a large repository for a silent one.
+const LISTING_MAX: Duration = Duration::from_secs(120);
 
 /// Fills the empty `dir` with the chosen backup.
 pub(crate) async fn stage(
@@ -75,7 +77,27 @@ pub(crate) async fn crowded(data_root: &Path, reserve_bytes: u64) {
 
 /// The backups in a repository, as this node reads them.
 pub fn list_backups(query: BackupQuery) -> BoxFuture<'static, Result<Vec<ListedBackup>, RpcError>> {
-    Box::pin(async move { list(query).await.map_err(|err| refusal(&err)) })
+    Box::pin(async move {
+        let Some(limit) = query.opens_within else {
+            return list(query).await.map_err(|err| refusal(&err));
+        };
+        require_open(&query, limit).await?;
+        let slow = |_| Err(VolumeError::Failed("listing them takes too long".to_owned()));
+        timeout(LISTING_MAX, list(query)).await.unwrap_or_else(slow).map_err(|err| refusal(&err))
+    })
+}
+
+async fn require_open(query: &BackupQuery, limit: Duration) -> Result<(), RpcError> {
+    let location = &query.repository.location;
+    let restic = Restic::new(location, &query.credentials).map_err(|err| refusal(&err))?;
+    match restic.exists_within(limit).await {
+        Ok(true) => Ok(()),
+        Ok(false) => {
+            Err(RpcError::new(ErrorCode::NotFound, format!("`{location}` is no repository")))
+        }
+        Err(VolumeError::Unavailable(why)) => Err(RpcError::new(ErrorCode::Unavailable, why)),
+        Err(err) => Err(refusal(&err)),
+    }
 }
 
 /// Serves [`shoal_model::rpc::Method::ReadBackup`].

@@ -250,6 +250,17 @@ pub(crate) struct DeployArgs {
     /// it with their images, secrets and a copy of their data
     #[arg(long, conflicts_with_all = ["canary", "expires", "detach"])]
     pub(crate) from_docker: bool,
+    /// Give new volumes the backups that their repositories have under their names: the newest, or
+    /// these snapshots
+    #[arg(
+        long,
+        value_name = "SNAPSHOT",
+        num_args = 0..=1,
+        require_equals = true,
+        value_delimiter = ',',
+        conflicts_with_all = ["from_docker", "expires"]
+    )]
+    pub(crate) restore: Option<Vec<String>>,
     /// Print the log of each build while it runs, and not only if it fails
     #[arg(long, conflicts_with = "quiet")]
     pub(crate) verbose: bool,
@@ -267,7 +278,8 @@ pub(crate) struct WaitFlags {
     /// Remove the services, secrets and configs that the stack no longer has
     #[arg(long)]
     pub(crate) prune: bool,
-    /// Go on although a service would start without data that exists, in Shoal or in Docker
+    /// Go on although a service would start without data that exists: in Shoal, in Docker or in
+    /// backups
     #[arg(long)]
     pub(crate) ignore_existing_data: bool,
     /// Show what would change, and whether it fits; change nothing

@@ -165,6 +165,10 @@ objects! {
         build_log: String,
         /// The dialect in which the file was read. A stack never goes back to `swarm`.
         dialect: Dialect,
+        /// New volumes get the backups that their repositories have under their names: the newest,
+        /// or the snapshots whose ids are listed. Without this or `IgnoreExistingData`, such
+        /// backups refuse the version with the code `choice_needed`.
+        restore: Option<Vec<String>>,
     }
 
     /// What the next version of a stack builds on.
@@ -234,7 +238,8 @@ objects! {
         /// Makes a new stack a preview, which the leader removes this long after its last
         /// deployment.
         expires_after_ms: Option<u64>,
-        /// Go on although services would start without data that they have now.
+        /// Go on although services would start without data that they have now, or that is in the
+        /// backups of a new volume.
         ignore_existing_data: bool,
     }
 
@@ -301,6 +306,8 @@ objects! {
         earlier_expires_at: Option<String>,
         /// One sentence for each group of services that share a node, with the reason.
         together: Vec<String>,
+        /// One sentence for each new volume that gets a backup.
+        restored_volumes: Vec<String>,
     }
 
     /// A stack with its newest version.
@@ -430,7 +437,7 @@ objects! {
         stage: Stage,
         /// One line, such as `waiting for shop_db`, or why it failed or was skipped.
         status: String,
-        /// The services that it waits for.
+        /// The services that it waits for, or the data of a new volume.
         waits_for: Vec<String>,
         /// Only in the stages `released` and `failed`.
         progress: Option<Progress>,

@@ -11,6 +11,7 @@ use shoal_model::control::{
 use shoal_model::history::{History, SpecVersion};
 use shoal_model::redact::Redact as _;
 use shoal_model::stack::{Fate, Stage, StayReason};
+use shoal_model::volume::earlier::Halt;
 use shoal_model::{Cluster, RecordedStack, Secret, Task, Volume};
 
 impl Censor<'_> {
@@ -116,6 +117,10 @@ impl Censor<'_> {
         deployed.plans = deployed.plans.into_iter().filter_map(|plan| self.plan(plan)).collect();
         self.texts(&mut deployed.warnings);
         self.texts(&mut deployed.together);
+        self.texts(&mut deployed.restored_volumes);
+        if let Some(Halt::Choice(lines)) = &mut deployed.halt {
+            self.texts(lines);
+        }
         deployed
     }
 

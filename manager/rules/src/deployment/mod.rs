@@ -7,12 +7,13 @@
 //! `reversal` says when a deployment goes back, and which services go with it. `canary` has the
 //! rules for a deployment that is first tried on a share of the requests. `restoration` prepares an
 //! earlier version for a user's rollback, and `standing` tells the user what each service runs
-//! afterwards.
+//! afterwards. `new_volumes` keeps a service from starting empty beside its backups.
 
 pub mod binds;
 pub mod canary;
 pub mod dialect;
 pub mod feasibility;
+pub mod new_volumes;
 pub mod order;
 pub mod passwords;
 pub mod project_paths;

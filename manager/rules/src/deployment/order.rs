@@ -1,8 +1,8 @@
 //! The order of a deployment: which service may be released, and which must restart because of
 //! another.
 
-use super::standing;
 use super::steps::is_one_off;
+use super::{new_volumes, standing};
 use crate::crashes::Crashes;
 use crate::{Moment, implied_job, progress, slow_start};
 use shoal_model::control::{MemberView, Phase, ServiceProgress};
@@ -27,6 +27,9 @@ pub struct Order<'a> {
     /// started.
     observed: Vec<Option<(ServiceProgress, bool)>>,
     positions: BTreeMap<&'a str, usize>,
+    /// A new volume that is being restored. No member is released meanwhile, because any of them
+    /// may fail without the service that needs it.
+    pub awaited_volume: Option<String>,
 }
 
 impl<'a> Order<'a> {
@@ -48,7 +51,9 @@ impl<'a> Order<'a> {
             Some((progress, has_started))
         });
         let names = services.iter().map(|service| service.spec.name.as_str());
-        Self { positions: names.zip(0..).collect(), observed: observed.collect(), services }
+        let awaited_volume = new_volumes::awaited(state, stack, &services);
+        let positions = names.zip(0..).collect();
+        Self { positions, observed: observed.collect(), services, awaited_volume }
     }
 
     /// The progress of the member at `index`, if it is observed.
@@ -88,6 +93,9 @@ impl<'a> Order<'a> {
     }
 
     fn awaited(&self, stack: &Stack, index: usize) -> Vec<String> {
+        if let Some(name) = &self.awaited_volume {
+            return vec![format!("the data of volume `{name}`")];
+        }
         let members = &stack.deployment.members;
         if members.get(index).is_some_and(|member| is_deferred(stack, member)) {
             let canaries = members.iter().filter(|member| member.role == Role::Canary);

@@ -12,6 +12,7 @@
 //! * `namesakes`: the volumes that two stacks would share because their names nest.
 //! * `placement`: which nodes can have a volume.
 //! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
+//! * `earlier`: what a new volume does about the backups that have its name.
 //! * `schedule`, `first_backup`: when a backup is due.
 //! * `rehearsal`: what a rehearsal consists of, and which node does it.
 //! * `stamps`: where the disks know more than the records.
@@ -23,6 +24,7 @@ pub mod anonymous;
 pub mod changes;
 mod choice;
 pub mod commands;
+pub(crate) mod earlier;
 pub mod failover;
 pub mod first_backup;
 pub mod group;

@@ -272,6 +272,8 @@ pub(super) fn try_deploy(
         release: Default::default(),
         build_log: None,
         dialect: Default::default(),
+        from_backups: None,
+        lists: Default::default(),
     };
     let items = request.items.iter().collect();
     let now = world.wall();

@@ -52,6 +52,13 @@ impl Trouble {
     }
 }
 
+/// Whether a server of S3, SFTP or REST has rejected the credentials.
+pub(super) fn is_denied(ended: &Ended) -> bool {
+    const WORDS: [&str; 5] = ["denied", "access key", "signature", "unauthorized", "forbidden"];
+    let output = ended.error_output.to_lowercase();
+    WORDS.iter().any(|words| output.contains(words))
+}
+
 /// The gist of an error output: its first line, which tends to have the cause, and the verdict.
 pub(super) fn gist(error_output: &str) -> String {
     #[derive(Deserialize)]

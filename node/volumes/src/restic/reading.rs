@@ -1,7 +1,10 @@
-//! The calls of restic that only rehearsals and single files need. They take no lock.
+//! The calls of restic that only rehearsals, single files and deployments need. They take no lock.
 
+use super::output::{Trouble, is_denied};
 use super::{Call, Restic, VOLUME, WORK_SILENCE_MAX};
-use crate::error::Result;
+use crate::error::{Result, VolumeError};
+use shoal_model::error::chain;
+use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 
@@ -12,6 +15,24 @@ impl Restic {
     pub(crate) fn in_background(mut self) -> Self {
         self.jail.gives_way = true;
         self
+    }
+
+    /// As [`Self::exists`], for a user who waits.
+    ///
+    /// # Errors
+    /// [`VolumeError::Unavailable`] if the repository does not answer within `limit`. One that
+    /// rejects the credentials has answered.
+    pub(crate) async fn exists_within(&self, limit: Duration) -> Result<bool> {
+        let call = Call::reading(&["cat", "config"], WORK_SILENCE_MAX);
+        let silent = |err: VolumeError| VolumeError::Unavailable(chain(&err));
+        let late = |_| silent(self.failure("open", &format!("no answer within {limit:?}")));
+        let (ended, _) = tokio::time::timeout(limit, self.run(&call)).await.map_err(late)??;
+        let opened = self.check("open", &ended).map(|()| true);
+        match Trouble::of(&ended) {
+            Trouble::Missing => Ok(false),
+            Trouble::Other if !self.is_folder() && !is_denied(&ended) => opened.map_err(silent),
+            _ => opened,
+        }
     }
 
     /// Sends a file of a volume's snapshot to `chunks`. Only success means that all of it was sent,

@@ -2,6 +2,7 @@
 //! request.
 
 use super::builds::DueBuild;
+use super::existing_data::BackupAnswer;
 use super::files::{self, Loaded};
 use super::objects::warn;
 use super::{builds, exposure, image_names, images, readiness, release, rights, summary, watch};
@@ -80,17 +81,23 @@ async fn carry_out(
     image_names::adapt(client, &mut loaded.stack, args.no_build).await?;
     // The version is read before the builds, so that a deployment that overtakes this one meanwhile
     // is not overwritten.
-    let (before, present, due, ()) = tokio::try_join!(
+    let (before, present, due, on_nodes) = tokio::try_join!(
         newest_version(client, &name),
         client.get(&["services"]).json::<Vec<docker::Service>>(),
         builds::due(client, args, &loaded.stack.services),
-        existing_data::check(client, args, &loaded),
+        existing_data::on_nodes(client, args, &loaded),
     )?;
     exposure::warnings(due.iter().map(|due| &due.build), &loaded.private_files)
         .iter()
         .for_each(warn);
     let follows = before.as_ref().map(|version| version.deployment_id.clone()).unwrap_or_default();
-    let draft = Draft { args, loaded: &loaded, options, present, follows };
+    let plan = || {
+        let options = DeployOptions { plan: true, ..options.clone() };
+        let objects = request(loaded.stack.clone(), false)?;
+        Ok(DeployRequest { follows: follows.clone(), options, ..objects })
+    };
+    let backups = existing_data::ask_early(client, args, &name, &on_nodes, plan).await?;
+    let mut draft = Draft { args, loaded: &loaded, options, present, follows, backups };
     let mut deployed = draft.hand_over(client, due).await?;
     drop_repeated(&mut deployed.warnings, &loaded.stack.warnings);
     images::name_unbuilt(&mut deployed.services);
@@ -109,19 +116,20 @@ struct Draft<'a> {
     /// The stack's newest deployment when the command began. The leader takes only one successor of
     /// it, so sending the version again never commits it twice.
     follows: String,
+    backups: BackupAnswer,
 }
 
 impl Draft<'_> {
     /// Builds and commits through one manager, because that one has the images. If it is lost, the
     /// next one builds.
-    async fn hand_over(&self, client: &Client, mut due: Vec<DueBuild>) -> Result<Deployed> {
+    async fn hand_over(&mut self, client: &Client, mut due: Vec<DueBuild>) -> Result<Deployed> {
         let stack = &self.loaded.stack;
         loop {
             let manager = client.of_one_manager().await?;
             let request = self.build(&manager, &due).await;
             let is_sent = request.is_ok() && !self.options.plan;
             let answer = match request {
-                Ok(request) => send(&manager, &stack.name, request).await.map_err(refusal),
+                Ok(request) => self.submit(&manager, request).await,
                 Err(error) => Err(error),
             };
             if answer.is_ok() || !manager.is_replaced().await {
@@ -134,6 +142,19 @@ impl Draft<'_> {
                 "The manager was lost before it had committed the stack, so this begins again"
             );
             due = builds::due(client, self.args, &stack.services).await?;
+        }
+    }
+
+    /// Sends the version, and once more if the leader first needs the user's word about backups.
+    async fn submit(&mut self, client: &Client, mut request: DeployRequest) -> Result<Deployed> {
+        loop {
+            self.backups.put_into(&mut request);
+            match send(client, &self.loaded.stack.name, request.clone()).await {
+                Err(CliError::Daemon { code: ErrorCode::ChoiceNeeded, message, .. }) => {
+                    self.backups = self.backups.after(self.args, &message, &[])?;
+                }
+                answer => return answer.map_err(refusal),
+            }
         }
     }
 

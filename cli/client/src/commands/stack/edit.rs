@@ -23,12 +23,14 @@ pub(crate) struct Edit {
     follows: String,
     #[serde(default)]
     options: DeployOptions,
+    #[serde(default)]
+    restore: Option<Vec<String>>,
 }
 
 /// Commits the version, or only plans it. For a large file it blocks its thread for seconds.
 pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Result<Deployed> {
     objects::check_name(name)?;
-    let Edit { file, follows, options } = edit;
+    let Edit { file, follows, options, restore } = edit;
     let basis = files::basis(client, name).await?;
     let (mut stack, file) = shoal_compose::standalone(&file, name, &basis)?;
     deploy::check_prune(&stack, &options)?;
@@ -45,8 +47,14 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     let services = &mut stack.services;
     let built = images::Built::default();
     images::pin_all(client, Resolve::Changed, services, &present, &built, |_| None).await?;
-    let request =
-        DeployRequest { follows, file, options, release, ..deploy::request(stack, false)? };
+    let request = DeployRequest {
+        follows,
+        file,
+        options,
+        release,
+        restore,
+        ..deploy::request(stack, false)?
+    };
     let mut deployed: Deployed = client.v1(&DEPLOY, &[name]).body(&request).send().await?;
     deploy::drop_repeated(&mut deployed.warnings, &warnings);
     deployed

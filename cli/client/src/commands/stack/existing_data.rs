@@ -1,4 +1,7 @@
-//! Asks the user before a deployment makes an empty volume although a node has data for it.
+//! Asks the user before a deployment makes an empty volume although there is data for it.
+//!
+//! Nodes say what they have. The leader knows about backups, and refuses the version until it has
+//! the answer. The user gets one question about both.
 
 use super::files::Loaded;
 use super::objects::warn;
@@ -9,22 +12,107 @@ use crate::error::{CliError, Result};
 use shoal_model::error::escaped;
 use shoal_model::project_files::PATH_LABEL;
 use shoal_wire::docker::mount::{Mount, MountType};
+use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::from_docker::{
     DataKind, EXISTING_DATA, ExistingData, UnadoptedData, WantedVolume, WantedVolumes,
 };
+use shoal_wire::v1::stack::{DEPLOY, DeployRequest};
 use std::io::IsTerminal as _;
 
-/// The check of an ordinary deployment.
-pub(super) async fn check(client: &Client, args: &DeployArgs, loaded: &Loaded) -> Result<()> {
+const LACKS_DATA: &str = "the stack would start without data that exists:";
+
+/// What the user has said about the backups of new volumes.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum BackupAnswer {
+    Open,
+    BeginEmpty,
+    Restore(Vec<String>),
+}
+
+impl BackupAnswer {
+    pub(super) fn put_into(&self, request: &mut DeployRequest) {
+        request.options.ignore_existing_data |= *self == Self::BeginEmpty;
+        request.restore = if let Self::Restore(ids) = self { Some(ids.clone()) } else { None };
+    }
+
+    /// The next answer, after the leader has refused this one with `objections`. `on_nodes`
+    /// describes further data that the stack would lack.
+    pub(super) fn after(
+        &self,
+        args: &DeployArgs,
+        objections: &str,
+        on_nodes: &[String],
+    ) -> Result<Self> {
+        let lines = listing(objections.lines().chain(on_nodes.iter().map(String::as_str)));
+        if *self != Self::Open {
+            return Err(CliError::Refused(format!(
+                "the backups can't be restored:{lines}\nNothing was changed."
+            )));
+        }
+        let text = format!("{LACKS_DATA}{lines}");
+        // Docker has newer data than any backup. A plan is made before that data is adopted.
+        if args.from_docker {
+            if !args.wait.plan {
+                warn(text);
+            }
+            return Ok(Self::BeginEmpty);
+        }
+        if !can_ask(args) {
+            let both = if on_nodes.is_empty() { "" } else { " --ignore-existing-data" };
+            return Err(CliError::Refused(format!(
+                "{text}\nNothing was changed. To restore the backups, add --restore{both}.\nTo \
+                 begin empty, which leaves the backups as they are, add --ignore-existing-data."
+            )));
+        }
+        warn(text);
+        eprint!(
+            "Enter `restore` to get the backups, `empty` to begin without, or nothing to stop: "
+        );
+        let mut line = String::new();
+        std::io::stdin().read_line(&mut line).map_err(CliError::io("read from standard input"))?;
+        match line.trim().to_ascii_lowercase().as_str() {
+            "restore" => Ok(Self::Restore(Vec::new())),
+            "empty" => Ok(Self::BeginEmpty),
+            _ => Err(CliError::refused("nothing was changed")),
+        }
+    }
+}
+
+/// Describes the data on nodes that an ordinary deployment would start without.
+pub(super) async fn on_nodes(
+    client: &Client,
+    args: &DeployArgs,
+    loaded: &Loaded,
+) -> Result<Vec<String>> {
     if args.from_docker || args.wait.ignore_existing_data {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let ExistingData { found, silent_nodes } = find(client, loaded).await?;
     if !silent_nodes.is_empty() {
         let nodes = silent_nodes.join(", ");
         warn(format!("it is not known whether there is data for the new volumes on {nodes}"));
     }
-    ask(args, &Vec::from_iter(found.iter().map(describe)))
+    Ok(found.iter().map(describe).collect())
+}
+
+/// Asks about the data `on_nodes`, if there is any, before anything is built. A `plan` of the stack
+/// `name` shows whether that question is about backups too.
+pub(super) async fn ask_early(
+    client: &Client,
+    args: &DeployArgs,
+    name: &str,
+    on_nodes: &[String],
+    plan: impl FnOnce() -> Result<DeployRequest>,
+) -> Result<BackupAnswer> {
+    let answer = args.restore.clone().map_or(BackupAnswer::Open, BackupAnswer::Restore);
+    if !on_nodes.is_empty() && answer == BackupAnswer::Open {
+        // Any other error comes again when the version is sent.
+        let planned = client.v1(&DEPLOY, &[name]).body(&plan()?).send().await;
+        if let Err(CliError::Daemon { code: ErrorCode::ChoiceNeeded, message, .. }) = planned {
+            return answer.after(args, &message, on_nodes);
+        }
+    }
+    ask(args, on_nodes).map(|()| answer)
 }
 
 pub(super) async fn find(client: &Client, loaded: &Loaded) -> Result<ExistingData> {
@@ -85,17 +173,24 @@ pub(super) fn ask(args: &DeployArgs, lacking: &[String]) -> Result<()> {
     if lacking.is_empty() {
         return Ok(());
     }
-    let lines: String = lacking.iter().map(|line| format!("\n  {}", escaped(line))).collect();
-    let text = format!("the stack would start without data that exists:{lines}");
+    let text = format!("{LACKS_DATA}{}", listing(lacking.iter().map(String::as_str)));
     if args.wait.ignore_existing_data {
         warn(text);
         return Ok(());
     }
-    if args.wait.plan || !std::io::stdin().is_terminal() {
+    if !can_ask(args) {
         return Err(CliError::Refused(format!(
             "{text}\nNothing was changed. To start without it, add --ignore-existing-data."
         )));
     }
     warn(text);
     if confirm()? { Ok(()) } else { Err(CliError::refused("nothing was changed")) }
+}
+
+fn can_ask(args: &DeployArgs) -> bool {
+    !args.wait.plan && std::io::stdin().is_terminal()
+}
+
+fn listing<'a>(lines: impl Iterator<Item = &'a str>) -> String {
+    lines.map(|line| format!("\n  {}", escaped(line))).collect()
 }

@@ -51,6 +51,7 @@ pub(super) async fn report(
 ) -> Result<()> {
     deployed.warnings.iter().for_each(warn);
     print(&deployed.changes.iter().map(|change| describe(change, flags.plan)).collect::<String>())?;
+    deployed.restored_volumes.iter().try_for_each(|line| print(&format!("{line}\n")))?;
     if flags.plan || (deployed.version == 1 && !flags.quiet) {
         deployed.together.iter().try_for_each(|line| print(&format!("{line}\n")))?;
     }

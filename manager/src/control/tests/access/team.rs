@@ -94,6 +94,8 @@ impl Stack {
             release: Default::default(),
             build_log: None,
             dialect: Default::default(),
+            from_backups: None,
+            lists: Default::default(),
         }
     }
 

@@ -4,12 +4,14 @@ use crate::cluster::{self, ask};
 use crate::convert::volume;
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
+use futures_util::{StreamExt as _, stream};
 use shoal_model::access::Role;
 use shoal_model::control::request::GetBackupCredentials;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::Repository;
+use shoal_model::volume::earlier::{EarlierLists, Lookup};
 use shoal_model::volume::feed::{BackupQuery, ListedBackup};
-use shoal_model::volume::place::is_same_place;
+use shoal_model::volume::place::{RepositoryLocation, is_same_place};
 use shoal_model::volume::programs::check_programs;
 use shoal_model::volume::restore::ListKey;
 use shoal_model::volume::{DataSource, VolumePolicy};
@@ -18,6 +20,8 @@ use shoal_queries::questions::ListBackups;
 
 /// Nodes that are asked to read a repository, one after the other.
 const READERS_MAX: usize = 3;
+/// Each list is a run of restic.
+pub(super) const LISTS_AT_ONCE_MAX: usize = 4;
 
 /// The repository at `location`. Without a `secret` it has the one that the cluster opens it with,
 /// if there is one, and preferably that of the volume with this `name`. A repository that the
@@ -71,9 +75,38 @@ pub(super) async fn list(
     require_own_part(api, key).await?;
     let credentials = ask(api, GetBackupCredentials(key.repository.clone())).await?;
     let repository = key.repository.clone();
-    let question = ListBackups(BackupQuery { repository, credentials, volume: key.volume.clone() });
+    let question = ListBackups(BackupQuery {
+        repository,
+        credentials,
+        volume: key.volume.clone(),
+        opens_within: None,
+    });
     let nodes = api.control.nodes();
     on_a_reader(api, key, reader, |node_id| nodes.ask(Some(node_id), &question)).await
+}
+
+/// Reads the lists that the leader needs for a deployment.
+pub(super) async fn look_up(api: &Api, lookups: Vec<Lookup>) -> EarlierLists {
+    let reads: Vec<_> = lookups.into_iter().map(|lookup| look_up_one(api, lookup)).collect();
+    stream::iter(reads).buffered(LISTS_AT_ONCE_MAX).collect().await
+}
+
+async fn look_up_one(api: &Api, lookup: Lookup) -> (String, Result<Vec<ListedBackup>, RpcError>) {
+    let Lookup { node_id, query } = lookup;
+    let key = ListKey { repository: query.repository.clone(), volume: query.volume.clone() };
+    let question = ListBackups(query);
+    let nodes = api.control.nodes();
+    let mut answer = nodes.ask(Some(node_id), &question).await;
+    let is_folder = matches!(
+        RepositoryLocation::parse(&key.repository.location),
+        Ok(RepositoryLocation::Folder(_))
+    );
+    // Another node may have the folder.
+    if is_folder && answer.as_ref().is_err_and(|err| err.code == ErrorCode::NotFound) {
+        let other = on_a_reader(api, &key, None, |id| nodes.ask(Some(id), &question)).await;
+        answer = other.or(answer);
+    }
+    (key.volume.unwrap_or_default(), answer)
 }
 
 /// Several stacks may share a repository. So a deployer reads only the part of one of its volumes,

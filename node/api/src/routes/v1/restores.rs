@@ -2,7 +2,7 @@
 //! for.
 
 use super::cluster_volumes::{find, node_id, operation_id};
-use super::repositories;
+use super::repositories::{self, LISTS_AT_ONCE_MAX};
 use crate::caller::Permission::Write;
 use crate::cluster::{self, ask};
 use crate::edge::table::Route;
@@ -33,8 +33,6 @@ use std::io;
 
 /// The leader asks for the list of the named volume, and then for those of its group.
 const ROUNDS_MAX: usize = 4;
-/// Each list is a run of restic.
-const LISTS_AT_ONCE_MAX: usize = 4;
 const PATH_BYTES_MAX: usize = 4_096;
 
 /// All of these need the right to write, because the caller chooses the server that a secret's

@@ -3,6 +3,7 @@
 
 use super::binds;
 use super::project_files;
+use super::repositories;
 use super::rollouts::write_plan;
 use crate::body::{BodyPath, Dialect, Typed};
 use crate::caller::Permission::{Read, ReadSensitive, Write};
@@ -34,10 +35,15 @@ use shoal_model::stack::{
     self, Condition, Content, Dependency, DeployOptions, Item, SecretData, StackNetwork,
     StackSecret, StackService,
 };
+use shoal_model::volume::earlier::{EarlierLists, Halt};
 use shoal_model::{DeploymentId, Labels, NetworkId, NetworkSpec};
+use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::progress::{PROGRESS, Progress};
 use shoal_wire::v1::stack as wire;
 use std::collections::BTreeSet;
+
+/// The leader asks for all lists of backups at once, and again only if the cluster has changed.
+const ROUNDS_MAX: usize = 3;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -157,6 +163,7 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         wire::Dialect::Swarm => stack::Dialect::Swarm,
         wire::Dialect::Compose => stack::Dialect::Compose,
     };
+    let from_backups = body.restore.clone();
     let release = read_release(body.release.clone());
     let build_log = log_tail(&body.build_log, BUILD_LOG_BYTES_MAX);
     let build_log = (!build_log.is_empty()).then_some(Redacted(build_log));
@@ -172,18 +179,11 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
     reader.warnings.extend(project_files::review(&name, &written, &items, &guessed)?);
     reader.warnings.extend(review(&api, &items).await?);
     let (pieces, items) = stack::pieces(items);
-    let id = DeploymentId::from_bits(rand::random());
-    let mut staged = 0;
-    for items in pieces {
-        let first = staged;
-        staged += u32::try_from(items.len()).unwrap_or(0);
-        ask(&api, StageStack { name: name.clone(), id, first, items }).await?;
-    }
     let request = DeployStack {
         name,
-        id,
+        id: DeploymentId::from_bits(rand::random()),
         follows,
-        staged,
+        staged: 0,
         items,
         options,
         restores: None,
@@ -191,10 +191,43 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         release,
         build_log,
         dialect,
+        from_backups,
+        lists: EarlierLists::new(),
     };
-    let deployed = ask(&api, request).await?;
+    let (id, deployed) = commit(&api, &pieces, request).await?;
     reader.warnings.extend(binds::warnings(&api, &deployed.binds).await);
     Ok(Json(answer(id, deployed, reader.warnings, &reader.networks)).into_response())
+}
+
+/// Sends a version, of which `pieces` are the first items, until the leader has all the lists of
+/// backups that it needs.
+async fn commit(
+    api: &Api,
+    pieces: &[Vec<Item>],
+    mut request: DeployStack,
+) -> ApiResult<(DeploymentId, Deployed)> {
+    for _ in 0..ROUNDS_MAX {
+        let id = request.id;
+        let mut staged = 0;
+        for items in pieces {
+            let name = request.name.clone();
+            ask(api, StageStack { name, id, first: staged, items: items.clone() }).await?;
+            staged += u32::try_from(items.len()).unwrap_or(0);
+        }
+        let mut deployed = ask(api, DeployStack { staged, ..request.clone() }).await?;
+        match deployed.halt.take() {
+            None => return Ok((id, deployed)),
+            Some(Halt::Needs(lookups)) => {
+                request.lists.extend(repositories::look_up(api, lookups).await);
+                request.id = DeploymentId::from_bits(rand::random());
+            }
+            Some(Halt::Choice(lines)) => {
+                let error = ApiError::new(StatusCode::CONFLICT, lines.join("\n"));
+                return Err(error.with_code(ErrorCode::ChoiceNeeded));
+            }
+        }
+    }
+    Err(ApiError::unavailable("the volumes keep changing: try again"))
 }
 
 /// The leader's warnings about the services among `items`.
@@ -241,6 +274,7 @@ fn answer(
         services,
         unchanged: deployed.unchanged,
         together: deployed.together,
+        restored_volumes: deployed.restored_volumes,
         expires_at: deployed.expires_at.map(|at| at.rfc3339()),
         earlier_expires_at: deployed.earlier_expires_at.map(|at| at.rfc3339()),
     }
