@@ -5,7 +5,7 @@
 //! and volumes of a stack show which kind each of its paths has. The names must never change.
 
 use crate::hash::sha256;
-use crate::stack_images::REGISTRY;
+use crate::stack_images::{REGISTRY, part_for};
 use serde::{Deserialize, Serialize};
 
 /// The label of a volume's mount, with the path of the folder that the volume stands for.
@@ -53,7 +53,7 @@ pub fn volume_key(path: &str) -> String {
 
 /// The repository of the images with the files at `path`.
 pub fn repository(stack: &str, path: &str) -> String {
-    format!("{REGISTRY}/{stack}/{FOLDER}{}", unique_words(path, path, 8))
+    format!("{REGISTRY}/{}/{FOLDER}{}", part_for(stack), unique_words(path, path, 8))
 }
 
 /// The name of `image` without its tag and digest, if it is an image of project files.

@@ -19,6 +19,9 @@ pub const REGISTRY: &str = "stack.invalid";
 /// names.
 pub const STACK_FIELD: &str = "shoal.stack";
 
+/// Begins the name of a stack in hexadecimal digits. No stack has a dot in its name.
+const ENCODED: &str = "hex.";
+
 /// The stack that a build is confined to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildScope {
@@ -70,25 +73,39 @@ pub struct StackLeftovers {
 pub struct PatternError(String);
 
 /// The stack whose name this is. `None`: it is an ordinary name.
-pub fn stack_of(name: &Reference) -> Option<&str> {
-    name.path().split('/').next().filter(|_| name.registry() == REGISTRY)
+pub fn stack_of(name: &Reference) -> Option<String> {
+    let part = name.path().split('/').next().filter(|_| name.registry() == REGISTRY)?;
+    let bytes = part.strip_prefix(ENCODED).and_then(|digits| hex::decode(digits).ok());
+    let decoded = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+    Some(decoded.filter(|stack| part_for(stack) == part).unwrap_or_else(|| part.to_owned()))
+}
+
+/// What stands for `stack` in the names of its images. That is its own name, unless no image could
+/// have it, as with `Shop` or `shop_`.
+pub fn part_for(stack: &str) -> String {
+    let is_stack = stack.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && stack.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+    if is_stack && Reference::parse(&format!("{REGISTRY}/{stack}/image")).is_err() {
+        return format!("{ENCODED}{}", hex::encode(stack));
+    }
+    stack.to_owned()
 }
 
 /// The name that an image gets if it is built for `stack` as `name`. A name of that stack stays as
 /// it is.
 ///
 /// # Errors
-/// The result is not a name, as for a stack with capital letters.
+/// The result is not a name.
 pub fn name_in(stack: &str, name: &Reference) -> Result<Reference, ReferenceError> {
-    if stack_of(name) == Some(stack) {
+    if stack_of(name).as_deref() == Some(stack) {
         return Ok(name.clone());
     }
     let repository = name.familiar_name();
     let rest = name.familiar().split_off(repository.len());
     // The name may begin with a registry, which can have a port and capital letters.
     let repository = repository.to_lowercase().replace(':', "-");
-    let own = Reference::parse(&format!("{REGISTRY}/{stack}/{repository}{rest}"))?;
-    if stack_of(&own) == Some(stack) { Ok(own) } else { Err(ReferenceError::Format) }
+    let own = Reference::parse(&format!("{REGISTRY}/{}/{repository}{rest}", part_for(stack)))?;
+    if stack_of(&own).as_deref() == Some(stack) { Ok(own) } else { Err(ReferenceError::Format) }
 }
 
 /// Reads the name of an image. `None`: the text is not a name, or a node could take it for the
@@ -141,15 +158,20 @@ mod tests {
         for (stack, given, expected) in [
             ("shop", "postgres", "stack.invalid/shop/postgres:latest"),
             ("shop", "x_y:1", "stack.invalid/shop/x_y:1"),
+            ("Shop", "y:1", "stack.invalid/hex.53686f70/y:1"),
+            ("a_", "y:1", "stack.invalid/hex.615f/y:1"),
             ("shop_x", "y:1", "stack.invalid/shop_x/y:1"),
             ("shop", "Hub.example:5000/a/b:V1", "stack.invalid/shop/hub.example-5000/a/b:V1"),
             ("shop", "stack.invalid/shop/web:1", "stack.invalid/shop/web:1"),
             ("shop", "stack.invalid/bank/web:1", "stack.invalid/shop/stack.invalid/bank/web:1"),
         ] {
             let own = name_in(stack, &name(given)).unwrap();
-            assert_eq!((own.familiar().as_str(), stack_of(&own)), (expected, Some(stack)));
+            assert_eq!(
+                (own.familiar().as_str(), stack_of(&own).as_deref()),
+                (expected, Some(stack))
+            );
         }
-        for stack in ["", "Shop", "bank/x", "../bank"] {
+        for stack in ["", "hex.53686f70", "bank/x", "../bank"] {
             assert!(name_in(stack, &name("web")).is_err(), "{stack}");
         }
         assert_eq!(stack_of(&name("shop/web")), None);

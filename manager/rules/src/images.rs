@@ -81,7 +81,7 @@ fn judge<'a>(
     // Whoever mounts project files can write to the copy that their stack's tasks use.
     let is_allowed = repository_of(image).is_none()
         && allowed.any(|pattern| stack_images::matches(pattern, &name));
-    let owner = stack_of(&name).map(str::to_owned);
+    let owner = stack_of(&name);
     let stack = stack.to_owned();
     match (owner, name.digest().is_some()) {
         // The node checks that the digest is of an image of that stack.

@@ -92,13 +92,14 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
 /// # Errors
 /// The name is not the stack's.
 pub fn check_name(stack: &str, name: &Reference) -> Result<()> {
-    if stack_images::stack_of(name) == Some(stack) {
+    if stack_images::stack_of(name).as_deref() == Some(stack) {
         return Ok(());
     }
     Err(BuildError::Forbidden(format!(
-        "the name `{}` does not belong to stack `{stack}`: use one that begins with `{}/{stack}/`",
+        "the name `{}` does not belong to stack `{stack}`: use one that begins with `{}/{}/`",
         name.familiar(),
-        stack_images::REGISTRY
+        stack_images::REGISTRY,
+        stack_images::part_for(stack)
     )))
 }
 

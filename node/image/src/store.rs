@@ -221,7 +221,7 @@ impl ImageStore {
         // another.
         let pinned = Reference::parse(name_or_id).ok().filter(|name| name.digest().is_some());
         match pinned.as_ref().and_then(stack_of) {
-            Some(stack) if image.stack() != Some(stack) => {
+            Some(stack) if image.stack() != Some(stack.as_str()) => {
                 Err(ResolveError::NotFound { name: name() })
             }
             _ => Ok(image),

@@ -52,7 +52,8 @@ pub(super) async fn build_stack(
     if let Some(scope) = tunnel_scope(api) {
         return Ok(Some(scope.stack.clone()));
     }
-    match named.or(names.first().and_then(stack_of)) {
+    let implied = names.first().and_then(stack_of);
+    match named.or(implied.as_deref()) {
         Some(stack) => {
             api.audit
                 .object(&names.first().map_or(stack.to_owned(), Reference::familiar), Some(stack));
@@ -142,7 +143,9 @@ pub(super) async fn find(api: &Api, name: &str) -> ApiResult<Image> {
     }
     let reference = parse_unambiguous(name);
     let allowed = match &reference {
-        Some(reference) if !deploys(api, stack_of(reference)) => is_allowed(api, reference).await?,
+        Some(reference) if !deploys(api, stack_of(reference).as_deref()) => {
+            is_allowed(api, reference).await?
+        }
         _ => false,
     };
     let is_visible = |image: &Image| {

@@ -53,7 +53,7 @@ impl ImageStore {
             let stack = image.stack()?;
             let names = image.repo_tags.iter().chain(&image.repo_digests);
             let own = names.map(|name| {
-                Reference::parse(name).ok().filter(|name| stack_of(name) == Some(stack))
+                Reference::parse(name).ok().filter(|name| stack_of(name).as_deref() == Some(stack))
             });
             let mut tags = own.collect::<Option<Vec<_>>>()?;
             let pinned = tags.iter().filter_map(Reference::digest);

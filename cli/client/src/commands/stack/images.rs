@@ -64,7 +64,7 @@ pub(super) fn arguments(build: &Build) -> BuildArgs {
         file: build.file.clone(),
         dockerfile: build.dockerfile.clone(),
         tag: build.tags.clone(),
-        stack: first_name.as_ref().and_then(stack_of).map(str::to_owned),
+        stack: first_name.as_ref().and_then(stack_of),
         target: build.target.clone(),
         build_arg: pairs(&build.args),
         label: pairs(&build.labels),

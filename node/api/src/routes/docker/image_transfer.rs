@@ -74,7 +74,7 @@ async fn resolve_confined(
     auth: Option<RegistryAuth>,
 ) -> ApiResult<DistributionInspect> {
     let name = Reference::parse(name).map_err(|err| ApiError::bad_request(err.to_string()))?;
-    let may_use = deploys(api, stack_of(&name)) || is_allowed(api, &name).await?;
+    let may_use = deploys(api, stack_of(&name).as_deref()) || is_allowed(api, &name).await?;
     // The cluster would find any of its images by a digest, whatever the name in front of it.
     if may_use
         && name.digest().is_none()

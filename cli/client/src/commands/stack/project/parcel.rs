@@ -8,7 +8,6 @@ use hyper::body::Bytes;
 use shoal_compose::PathSource;
 use shoal_model::hash::sha256;
 use shoal_model::project_files::{CONTENT, repository};
-use shoal_model::reference::Reference;
 use shoal_tree::local::Node;
 use shoal_tree::{Entry, Kind, TarWriter, TreeNode as _, join};
 use shoal_wire::v1::stack::{FilesQuery, UPLOAD_FILES};
@@ -39,12 +38,6 @@ impl Parcel {
         let archive = archive(survey).map_err(CliError::file("pack", &survey.real))?;
         let tag = sha256(&archive).hex()[..TAG_DIGITS].to_owned();
         let name = format!("{}:{tag}", repository(stack, path));
-        if Reference::parse(&name).is_err() {
-            return Err(CliError::Refused(format!(
-                "its files travel as an image, whose name can't have `{stack}` in it: name the stack \
-                 in lower case, with single `-` or `_` between its words"
-            )));
-        }
         let image = match before {
             Some(PathSource::Files(pinned)) if pinned.starts_with(&name) => pinned.clone(),
             _ => name,
