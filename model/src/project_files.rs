@@ -5,7 +5,7 @@
 //! and volumes of a stack show which kind each of its paths has. The names must never change.
 
 use crate::hash::sha256;
-use crate::stack_images::{REGISTRY, part_for};
+use crate::stack_images::{FILES_FOLDER, REGISTRY, part_for};
 use serde::{Deserialize, Serialize};
 
 /// The label of a volume's mount, with the path of the folder that the volume stands for.
@@ -25,8 +25,6 @@ pub const BYTES_MAX: u64 = 256 << 20;
 /// The most files and folders that one path may have.
 pub const ENTRIES_MAX: u64 = 200_000;
 
-/// Follows the name of the stack in the names of these images.
-const FOLDER: &str = "project.files/";
 /// The most characters of a path that a name shows.
 const SHOWN_CHARS_MAX: usize = 80;
 
@@ -53,13 +51,13 @@ pub fn volume_key(path: &str) -> String {
 
 /// The repository of the images with the files at `path`.
 pub fn repository(stack: &str, path: &str) -> String {
-    format!("{REGISTRY}/{}/{FOLDER}{}", part_for(stack), unique_words(path, path, 8))
+    format!("{REGISTRY}/{}/{FILES_FOLDER}{}", part_for(stack), unique_words(path, path, 8))
 }
 
 /// The name of `image` without its tag and digest, if it is an image of project files.
 pub fn repository_of(image: &str) -> Option<&str> {
     let (_stack, name) = image.strip_prefix(REGISTRY)?.strip_prefix('/')?.split_once('/')?;
-    image.split([':', '@']).next().filter(|_| name.starts_with(FOLDER))
+    image.split([':', '@']).next().filter(|_| name.starts_with(FILES_FOLDER))
 }
 
 /// The name of the local volume with a node's copy of the files in `image`. It has no `_`, so it is
@@ -67,7 +65,7 @@ pub fn repository_of(image: &str) -> Option<&str> {
 pub fn copy_name(image: &str) -> String {
     let repository = repository_of(image).unwrap_or_default();
     let shown = repository.rsplit_once('-').map_or(repository, |(start, _hash)| start);
-    let shown = shown.trim_start_matches(REGISTRY).replace(FOLDER, "");
+    let shown = shown.trim_start_matches(REGISTRY).replace(FILES_FOLDER, "");
     format!("files.{}", unique_words(&shown, image, 24))
 }
 

@@ -19,6 +19,9 @@ pub const REGISTRY: &str = "stack.invalid";
 /// names.
 pub const STACK_FIELD: &str = "shoal.stack";
 
+/// Follows the stack in the names of the images of [project files](crate::project_files).
+pub(crate) const FILES_FOLDER: &str = "project.files/";
+
 /// Begins the name of a stack in hexadecimal digits. No stack has a dot in its name.
 const ENCODED: &str = "hex.";
 
@@ -118,8 +121,10 @@ pub fn parse_unambiguous(text: &str) -> Option<Reference> {
 
 /// Whether `pattern` covers the repository of `name`. A pattern is a repository, or the start of
 /// one followed by `*`. Only a pattern that begins with [`REGISTRY`] covers the images of stacks.
+/// None covers project files, which may hold passwords, and which a mount can write to.
 pub fn matches(pattern: &str, name: &Reference) -> bool {
-    if stack_of(name).is_some() && !pattern.starts_with(REGISTRY) {
+    let is_files = name.path().split_once('/').is_some_and(|it| it.1.starts_with(FILES_FOLDER));
+    if stack_of(name).is_some() && (is_files || !pattern.starts_with(REGISTRY)) {
         return false;
     }
     match pattern.strip_suffix('*') {
@@ -200,6 +205,7 @@ mod tests {
             ("*", "postgres", true),
             ("*", "stack.invalid/bank/web", false),
             ("stack.invalid/base/*", "stack.invalid/base/web", true),
+            ("stack.invalid/base/*", "stack.invalid/base/project.files/conf", false),
         ] {
             assert_eq!(check_pattern(pattern), Ok(()));
             assert_eq!(matches(pattern, &name(image)), expected, "{pattern} {image}");

@@ -8,7 +8,6 @@
 use shoal_model::ServiceSpec;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::error::printable;
-use shoal_model::project_files::repository_of;
 use shoal_model::reference::Reference;
 use shoal_model::stack_images::{self, parse_unambiguous, stack_of};
 use shoal_store::State;
@@ -78,9 +77,7 @@ fn judge<'a>(
 ) -> Result<Option<Proof>, ImageRefusal> {
     let name = parse_unambiguous(image);
     let name = name.ok_or_else(|| ImageRefusal::NotAName(printable(image, NAME_CHARS_MAX)))?;
-    // Whoever mounts project files can write to the copy that their stack's tasks use.
-    let is_allowed = repository_of(image).is_none()
-        && allowed.any(|pattern| stack_images::matches(pattern, &name));
+    let is_allowed = allowed.any(|pattern| stack_images::matches(pattern, &name));
     let owner = stack_of(&name);
     let stack = stack.to_owned();
     match (owner, name.digest().is_some()) {
