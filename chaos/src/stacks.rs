@@ -174,6 +174,7 @@ impl User {
             dialect: Default::default(),
             from_backups: None,
             lists: Default::default(),
+            guessed_paths: Vec::new(),
         })
     }
 

@@ -37,6 +37,7 @@
 //! * `loops::slowdown` lengthens the heartbeat period and the timeouts of a large cluster. All code
 //!   therefore takes these times from `State::heartbeats`.
 //! * `host_paths` asks the nodes which of the paths that tasks bind they have.
+//! * `project_copies` asks them what tasks have written to project files.
 //! * `automation` scales services by their load and follows the tags of images. It asks nodes and
 //!   registries through the `Host` that the daemon supplies, and the decision itself is a pure
 //!   function. A count that the autoscaler sets creates no new version of the service, and a user's
@@ -112,6 +113,7 @@ pub mod loops;
 pub mod manager;
 pub mod netfeed;
 pub mod nodes;
+mod project_copies;
 mod quorum;
 pub mod registries;
 pub mod role_manager;

@@ -460,6 +460,7 @@ impl ManagerHandle {
                 crate::entrance::floating::run(parts.context.clone(), sources.nodes.clone());
             parts.tasks.spawn(floating.boxed());
             parts.tasks.spawn(crate::host_paths::run(parts.context.clone()).boxed());
+            parts.tasks.spawn(crate::project_copies::run(parts.context.clone()).boxed());
             parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());
             parts.tasks.spawn(
                 crate::entrance::reachability::run(parts.context.clone(), sources.nodes.clone())

@@ -231,12 +231,17 @@ kinds! {
     ManagerLogDamaged = "manager_log_damaged",
     /// A service needs a volume whose data is gone from its node.
     VolumeDataMissing = "volume_data_missing",
+    /// Tasks have written to project files, and only their node has that.
+    ProjectFilesWritten = "project_files_written",
 }
 
 impl ConditionKind {
     /// The feature level that brought this kind. Below it the kind is not stored, as an older
     /// manager could not read it.
     pub const fn feature_level(self) -> u32 {
+        if self as u32 > Self::VolumeDataMissing as u32 {
+            return level::V0_3;
+        }
         let last_of_baseline = Self::AutomationStalled;
         if self as u32 > last_of_baseline as u32 { level::V0_2 } else { level::BASELINE }
     }

@@ -172,6 +172,7 @@ object_id!(ReceiverId);
 object_id!(SilenceId);
 object_id!(DnsNameId);
 object_id!(HostPathId);
+object_id!(ProjectCopyId);
 object_id!(AllowanceId);
 object_id!(IdentityId);
 object_id!(

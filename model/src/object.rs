@@ -39,6 +39,7 @@ macro_rules! with_object_kinds {
             SpentToken(id: $crate::id::SpentTokenId) = $crate::access::oidc::SpentToken, spent_token, spent_tokens;
             Allowance(id: $crate::id::AllowanceId) = $crate::access::allowance::Allowance, allowance, allowances;
             HostPath(id: $crate::id::HostPathId) = $crate::host_path::HostPath, host_path, host_paths;
+            ProjectCopy(id: $crate::id::ProjectCopyId) = $crate::project_files::ProjectCopy, project_copy, project_copies;
         }
     };
 }
@@ -48,7 +49,7 @@ impl ObjectKey {
     pub const fn feature_level(self) -> u32 {
         match self {
             Self::Condition(kind, _) => kind.feature_level(),
-            Self::HostPath(..) => crate::level::V0_3,
+            Self::HostPath(..) | Self::ProjectCopy(..) => crate::level::V0_3,
             Self::Provider(..) | Self::SpentToken(..) => crate::level::V0_2,
             Self::Allowance(..) => crate::level::V0_2,
             Self::DnsName(..) => crate::level::V0_2,

@@ -1,18 +1,29 @@
-//! The names that the paths of a project have in the cluster. See docs/reference/project-files.md.
+//! The names that the paths of a project have in the cluster, and the copies of its files that
+//! tasks write to. See docs/reference/project-files.md.
 //!
 //! A path is written as `.`, `./a/b`, `../a` or `~/a`. A folder for data becomes a volume. Files
 //! become an image of the stack, which tasks mount. Both names follow from the path, so the specs
 //! and volumes of a stack show which kind each of its paths has. The names must never change.
 
+use crate::error::printable_bytes;
 use crate::hash::sha256;
+use crate::id::ProjectCopyId;
+use crate::query::NodeQuery;
+use crate::rpc::{Method, RpcError};
 use crate::stack_images::{FILES_FOLDER, REGISTRY, part_for};
+use crate::{Meta, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The label of a volume's mount, with the path of the folder that the volume stands for.
 pub const PATH_LABEL: &str = "shoal.project-path";
 
 /// Begins the key of a folder's volume.
 pub const VOLUME_KEY_PREFIX: &str = "dir-";
+
+/// Begins the name of the local volume with a node's copy of files.
+pub const COPY_PREFIX: &str = "files.";
 
 /// The only entry at the top of an image of files: the file or the folder itself.
 pub const CONTENT: &str = "content";
@@ -27,14 +38,90 @@ pub const ENTRIES_MAX: u64 = 200_000;
 
 /// The most characters of a path that a name shows.
 const SHOWN_CHARS_MAX: usize = 80;
+/// The most bytes of the path in [`Written::InFolder`].
+const EXAMPLE_BYTES_MAX: usize = 256;
 
-/// A node's copy of project files to which tasks have written.
+/// A node's copy of project files that tasks have written to, or may have. The record begins when
+/// the node gets a task that could write, and outlives the service and its stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WrittenCopy {
-    /// The image that it was made from, as specs name it.
+pub struct ProjectCopy {
+    pub id: ProjectCopyId,
+    pub meta: Meta,
+    /// The image that it is made from, as specs name it.
     pub image: String,
-    /// One of the written files in a folder. `None`: the copy is that of a single file.
-    pub example: Option<String>,
+    pub node_id: NodeId,
+    /// The stack of its first task.
+    pub stack: Option<String>,
+    /// The slot of its first task, or 1 if that had none.
+    pub slot: u64,
+    /// Where its first task mounted it.
+    pub target: String,
+    /// When the node last got a task that could write to it.
+    pub used_at: Timestamp,
+    /// What the node has found, and when the leader first heard of that.
+    pub written: Option<(Written, Timestamp)>,
+}
+
+/// What tasks have written to a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Written {
+    /// The copy is that of a single file.
+    File,
+    /// The copy is that of a folder, and this is one of the written files in it.
+    InFolder(String),
+}
+
+/// Asks a node what tasks have written to its copies of these images. A copy that the node can't
+/// read is left out of the answer, and one that it lacks has nothing written.
+#[derive(Debug)]
+pub struct FindWrittenCopies(pub Vec<String>);
+
+/// A node's answer to [`FindWrittenCopies`], by the image.
+pub type CopyReports = BTreeMap<String, Option<Written>>;
+
+impl ProjectCopy {
+    /// The id follows from the image and the node, so all managers give a new record the same.
+    pub fn id_of(image: &str, node_id: NodeId) -> ProjectCopyId {
+        let hash = sha256(format!("{node_id} {image}"));
+        ProjectCopyId::from_bits(u128::from_str_radix(&hash.hex()[..32], 16).unwrap_or_default())
+    }
+
+    /// The path of a written file, as the task sees it.
+    pub fn path_of(&self, written: &Written) -> String {
+        match written {
+            Written::File => self.target.clone(),
+            Written::InFolder(file) => format!("{}/{file}", self.target),
+        }
+    }
+}
+
+impl NodeQuery for FindWrittenCopies {
+    const METHOD: Method = Method::WrittenCopies;
+    type Request = Vec<String>;
+    type Frame = CopyReports;
+    type Answer = CopyReports;
+
+    fn deadline(&self) -> Duration {
+        Duration::from_secs(5)
+    }
+
+    fn asks_down_node(&self) -> bool {
+        false
+    }
+
+    fn request(&self) -> Self::Request {
+        self.0.clone()
+    }
+
+    fn check(&self, mut reports: CopyReports) -> Result<CopyReports, RpcError> {
+        reports.retain(|image, _| self.0.contains(image));
+        for written in reports.values_mut().flatten() {
+            if let Written::InFolder(file) = written {
+                *file = printable_bytes(file, EXAMPLE_BYTES_MAX);
+            }
+        }
+        Ok(reports)
+    }
 }
 
 /// The key that the volume of a folder has in its stack, such as `dir-db.data` for `./db/data`.
@@ -66,7 +153,7 @@ pub fn copy_name(image: &str) -> String {
     let repository = repository_of(image).unwrap_or_default();
     let shown = repository.rsplit_once('-').map_or(repository, |(start, _hash)| start);
     let shown = shown.trim_start_matches(REGISTRY).replace(FILES_FOLDER, "");
-    format!("files.{}", unique_words(&shown, image, 24))
+    format!("{COPY_PREFIX}{}", unique_words(&shown, image, 24))
 }
 
 /// The letters and digits of `shown` as words in lower case, and then a hash of `identity`.

@@ -92,6 +92,7 @@ impl Team {
             dialect: Default::default(),
             from_backups: None,
             lists: Default::default(),
+            guessed_paths: Vec::new(),
         })
         .await;
         let ended = |state: &State| {

@@ -3,6 +3,7 @@
 
 use crate::node::Node;
 use crate::stack::{Service, Stack};
+use shoal_model::project_files::repository_of;
 use shoal_model::stack::Dialect;
 use shoal_model::volume::sharing;
 use shoal_wire::docker::mount::{Mount, MountType};
@@ -22,7 +23,8 @@ pub(crate) fn settle(services: &mut [(&Node, Service)], basis: &StackBasis) {
         warn_of_host(node);
     }
     for (_, Service { spec, .. }) in services {
-        let has_data = mounts(spec).iter().any(|it| is_one_volume(it) || is_bind(it));
+        let has_data =
+            mounts(spec).iter().any(|it| is_one_volume(it) || is_bind(it) || is_project_files(it));
         let implied = if user.is_some() && !basis.spread {
             Some(Together::Stack)
         } else {
@@ -146,6 +148,11 @@ fn mounts(spec: &ServiceSpec) -> &[Mount] {
 
 fn is_bind(mount: &Mount) -> bool {
     mount.kind == Some(MountType::Bind)
+}
+
+/// These link no services. They only draw tasks to a node on which they were written to.
+fn is_project_files(mount: &Mount) -> bool {
+    mount.kind == Some(MountType::Image) && repository_of(&mount.source).is_some()
 }
 
 /// Whether it names the same volume for each task.

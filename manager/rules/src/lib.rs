@@ -25,6 +25,8 @@
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
 //! * [`together`] says which services share a node, and which node that is.
 //! * [`host_paths`] says whether a stack can have the paths that it binds, and where their data is.
+//! * [`project_copies`] keeps track of what tasks write to project files.
+//! * [`home`] says which node a task prefers for the files that are there.
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
 //! * `platforms` plans builds in a cluster of several architectures, and says where an image can't
 //!   run.
@@ -74,6 +76,7 @@ pub mod entrance;
 pub mod expansion;
 mod failure;
 pub mod guards;
+pub mod home;
 pub mod host_paths;
 pub mod identities;
 mod ids;
@@ -92,6 +95,7 @@ pub mod port;
 pub mod preview;
 pub mod preview_removal;
 pub mod progress;
+pub mod project_copies;
 pub mod quorum;
 pub mod records;
 pub mod requests;

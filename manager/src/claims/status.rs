@@ -7,7 +7,6 @@ use shoal_model::task::{
     ContainerStatus, EXITS_KEPT_MAX, ExitRecord, NESTED_VOLUMES_MAX, NestedVolume,
 };
 use shoal_model::{Task, TaskState, TaskStatus, Timestamp};
-use shoal_rules::volumes::anonymous;
 use shoal_store::bounds::STATUS_TEXT_BYTES_MAX;
 use std::time::Duration;
 
@@ -87,8 +86,7 @@ fn nested_volume(NestedVolume { target, name }: NestedVolume, task: &Task) -> Op
 fn anonymous_volume(reported: AnonymousVolume, task: &Task) -> Option<AnonymousVolume> {
     let AnonymousVolume { target, name, has_data } = reported;
     let target = printable_bytes(&target, VOLUME_PATH_BYTES_MAX);
-    let is_own = is_anonymous(&name) || anonymous::is_project_copy(task, &name);
-    (is_own && task.spec.lifecycle == Lifecycle::Compose).then_some(AnonymousVolume {
+    (is_anonymous(&name) && task.spec.lifecycle == Lifecycle::Compose).then_some(AnonymousVolume {
         target,
         name,
         has_data,

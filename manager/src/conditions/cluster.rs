@@ -8,6 +8,7 @@ use shoal_model::{
     Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, TaskState,
 };
 use shoal_rules::arguments;
+use shoal_rules::project_copies::report;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -187,7 +188,20 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
             );
             about.plain_warning(Kind::ManagerLogDamaged, &reason, "shoal node ls")
         }),
+files_set_aside(inputs, &about, node),
     ]
+}
+
+/// The names of the volumes would confirm a guess at the files, so they are only quoted.
+fn files_set_aside(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Finding> {
+    let volumes = report::set_aside(inputs.state, node.id);
+    (!volumes.is_empty()).then(|| {
+        let name = &about.name;
+        let reason = format!("node `{name}` keeps written project files that no service mounts");
+        let command = format!("shoal node df -v {}", arguments::node(inputs.state, node));
+        let finding = about.plain_warning(Kind::ProjectFilesWritten, &reason, &command);
+        finding.quoting(&volumes.join(" ")).graded(Severity::Notice, true).after(GRACE)
+    })
 }
 
 pub(super) fn of_certificate(inputs: &Inputs<'_>, certificate: &Certificate) -> Option<Finding> {

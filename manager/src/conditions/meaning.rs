@@ -134,6 +134,15 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::AnonymousVolume, ..) => {
             "The data at that path is in no backup, and the next task may start without it."
         }
+        (Kind::ProjectFilesWritten, _, Subject::Node(_)) => {
+            "No task uses them, and no backup has them. They stay until `shoal volume rm` on that node removes them."
+        }
+        (Kind::ProjectFilesWritten, Notice, _) => {
+            "That is fine for a program that adjusts its settings when it starts. Data belongs in a volume, because no backup and no other node has these files."
+        }
+        (Kind::ProjectFilesWritten, ..) => {
+            "The service runs without what it had written. That is still on the other node, and in no backup."
+        }
         (Kind::SecondWriter, ..) => {
             "That is fine for shared files, but two database servers on one volume destroy its data."
         }

@@ -103,6 +103,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::AuditFailing => now("has no trouble with its audit records any more"),
         // It only grows old. Nothing shows that the disk is sound.
         Kind::ManagerLogDamaged => None,
+        Kind::ProjectFilesWritten => now("is no longer reported for written project files"),
         Kind::AnonymousVolume => now("no longer keeps data in an anonymous volume"),
         Kind::RouteClosed => now("no longer has a closed router"),
         Kind::RouteFailing => now("no longer fails many of its requests"),

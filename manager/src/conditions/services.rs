@@ -16,6 +16,7 @@ use shoal_model::{Service, ServiceId, Task, TaskState};
 use shoal_rules::arguments::is_plain;
 use shoal_rules::crashes::Crashes;
 use shoal_rules::orchestrator::{Obstacle, obstacle};
+use shoal_rules::project_copies::report;
 use shoal_rules::rollback::outdated_secret;
 use shoal_rules::volumes::{anonymous, nested, writers};
 use std::sync::Arc;
@@ -55,6 +56,7 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
         second_writer(inputs, &about, service),
         super::routes::closed(inputs, &about, service),
         anonymous_volume(inputs, &about, service),
+        written_files(inputs, &about, service),
     ]);
     if spec.job.is_none() {
         found.push(missing_replicas(inputs, &about, service, &places, &crashes));
@@ -224,6 +226,13 @@ fn anonymous_volume(inputs: &Inputs<'_>, about: &About, service: &Service) -> Op
     }
     let reason = anonymous::with_data(inputs.state, service).first()?.reason();
     Some(warning(reason).graded(Severity::Notice, true))
+}
+
+/// Many programs only adjust their settings, so this is a notice while a task has what was written.
+fn written_files(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let found = report::of_service(inputs.state, service).into_iter().next()?;
+    let finding = about.warning(Kind::ProjectFilesWritten, &found.reason(), &explain(about));
+    Some(finding.graded(Severity::Notice, !found.is_stranded()))
 }
 
 /// The note is itself written only after a grace period.

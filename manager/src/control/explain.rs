@@ -134,6 +134,9 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     } else if let Some(found) = shoal_rules::volumes::anonymous::with_data(state, service).first() {
         summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out(state));
     }
+    for found in shoal_rules::project_copies::report::of_service(state, service) {
+        summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out());
+    }
     Explanation { summary, tasks }
 }
 

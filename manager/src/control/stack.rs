@@ -3,8 +3,8 @@
 use super::handler::{Call, Handler};
 use super::plan;
 use crate::context::Context;
-use crate::host_paths;
 use crate::loops::forecast::Forecast;
+use crate::{host_paths, project_copies};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     AbortStack, DeployStack, GetProgress, GetStack, GetStackBasis, GetStackVersion,
@@ -25,6 +25,7 @@ use shoal_rules::deployment::{binds, canary, dialect, feasibility, project_paths
 use shoal_rules::host_paths::admission::{self, PathPlan};
 use shoal_rules::host_paths::records::PathAnswers;
 use shoal_rules::judge::canary_health;
+use shoal_rules::project_copies::review::Review;
 use shoal_rules::requests::stack::{
     abort, all_items, check_name, committed, creations, earlier, find, last_good, numbered,
     promotion, removal, seal, staging,
@@ -198,6 +199,7 @@ impl Handler for RollBackStack {
             dialect: stack.dialect,
             from_backups: None,
             lists: Default::default(),
+            guessed_paths: Vec::new(),
         };
         let state = call.context.fresh_view().await?;
         let mut deployed = request.handle(Call { state: &state, ..call }).await?;
@@ -242,7 +244,10 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
     let questions = admission::questions(call.state, &all_items(call.state, &request)?)?;
-    let answers = host_paths::inspect(call.context, questions).await;
+    let (answers, copies) = tokio::join!(
+        host_paths::inspect(call.context, questions),
+        project_copies::refresh(call.context, call.state, Some(&request.name))
+    );
     let outcome = plan::compute_aside(move || {
         try_version(&context, &state, &tried, answers, &plan::time_limit(&cancel))
     });
@@ -252,6 +257,8 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     }
     deployed.warnings.append(&mut volumes.warnings);
     deployed.restored_volumes.append(&mut volumes.notes);
+    let items = all_items(call.state, &request)?;
+    deployed.warnings.extend(Review::of(call.state, &request, &items, &copies).check()?);
     let folders = paths.to_make(call.state, &deployed.plans);
     deployed.warnings.extend(admission::notes(call.state, &folders));
     if request.plan {

@@ -160,6 +160,14 @@ impl Reconciler for ConditionLoop {
         {
             self.dirty.insert(Subject::Cluster);
         }
+        if let Some(Entity::ProjectCopy(copy)) = change.newest() {
+            let services = copy.stack.iter().flat_map(|stack| state.services_of_stack(stack));
+            self.dirty.extend(services.map(|service| Subject::Service(service.id)));
+            self.dirty.insert(Subject::Node(copy.node_id));
+        }
+        if let ObjectKey::Service(_) = change.key {
+            self.dirty.extend(state.project_copies().map(|copy| Subject::Node(copy.node_id)));
+        }
         if let Some(Entity::Volume(volume)) = change.newest() {
             self.dirty.extend(volume.status.together.iter().map(|id| Subject::Volume(*id)));
         }

@@ -1,5 +1,6 @@
 //! Takes tasks off nodes that no longer take them: drained ones, and those that no longer satisfy
-//! the constraints. It also ends the tasks that have to follow their group to another node.
+//! the constraints. It also ends the tasks that have to follow their group to another node, or a
+//! replica that has written to their project files.
 //!
 //! The enforcer only ends tasks; the orchestrator makes their replacements. It leaves the tasks of
 //! unreachable nodes alone: a drain reaches them when they come back.
@@ -8,6 +9,7 @@ use crate::runner::Reconciler;
 use shoal_model::command::StoreAction;
 use shoal_model::placement::Together;
 use shoal_model::{Node, NodeId, Service, Task, TaskState};
+use shoal_rules::project_copies::placement;
 use shoal_rules::task::placement_admits;
 use shoal_rules::together::Groups;
 use shoal_rules::{IdSource, Moment, Pass};
@@ -65,6 +67,7 @@ fn regrouped_stacks(change: &Change, state: &State) -> Vec<String> {
             Vec::from_iter(stack_of(task.service_id))
         }
         (_, Some(Entity::Service(service))) => Vec::from_iter(linked_stack(service)),
+        (_, Some(Entity::ProjectCopy(copy))) => Vec::from_iter(copy.stack.clone()),
         (_, Some(Entity::Stack(stack))) => vec![stack.name.clone()],
         _ => Vec::new(),
     }
@@ -99,7 +102,9 @@ impl Reconciler for Enforcer {
         for stack in std::mem::take(&mut self.stacks) {
             let mut groups = Groups::new(state);
             let shared = groups.of_stack(&stack).iter().filter(|group| !group.is_single());
-            for task in shared.flat_map(|group| group.stragglers(state)) {
+            let services = state.services_of_stack(&stack).into_iter();
+            let replicas = services.flat_map(|service| placement::stragglers(state, service));
+            for task in shared.flat_map(|group| group.stragglers(state)).chain(replicas) {
                 let end =
                     StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown };
                 if !actions.contains(&end) {

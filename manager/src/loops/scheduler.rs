@@ -15,8 +15,7 @@ use shoal_rules::allocator::{Addresses, AllocationError};
 use shoal_rules::host_paths::survey;
 use shoal_rules::task::is_on_down_node;
 use shoal_rules::together::tie_of;
-use shoal_rules::volumes::anonymous;
-use shoal_rules::{IdSource, Moment, Pass};
+use shoal_rules::{IdSource, Moment, Pass, home};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
 use shoal_store::{
     Change, Entity, State, check_affinities, check_paths, holds_node, is_followed, last_node,
@@ -73,7 +72,7 @@ fn untied_request(state: &State, task: &Task) -> TaskRequest {
         request.is_followed = last.is_some_and(|node| is_followed(state, service, task, node));
         let own_move = state.move_on_trial(service).filter(|it| it.new == task.id);
         request.node_id = request.node_id.or(own_move.map(|it| it.to));
-        request.node_id = request.node_id.or_else(|| anonymous::cramped_home(state, task));
+        request.node_id = request.node_id.or_else(|| home::cramped(state, task));
     }
     request
 }
@@ -264,11 +263,11 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     plan
 }
 
-/// The requests of the tasks that would find anonymous volumes on a node, each for that node alone.
+/// The requests of the tasks that have a [`home`], each for that node alone.
 fn at_home(state: &State, requests: &[TaskRequest]) -> Vec<TaskRequest> {
     let free = requests.iter().filter(|request| request.node_id.is_none());
     let pinned = free.filter_map(|request| {
-        let home = anonymous::home(state, state.task(request.task_id)?)?;
+        let home = home::of(state, state.task(request.task_id)?)?;
         Some(TaskRequest { node_id: Some(home), ..request.clone() })
     });
     pinned.collect()

@@ -5,8 +5,9 @@
 //! releases later. It is only in the scheduler's view, and only during one pass.
 
 use shoal_model::{NodeId, ServiceId, Task, TaskId, TaskSpec, Timestamp};
+use shoal_rules::home;
+use shoal_rules::project_copies::placement;
 use shoal_rules::together::{Group, Groups, Needs};
-use shoal_rules::volumes::anonymous;
 use shoal_scheduler::{Cluster, TaskRequest, Tie, schedule};
 use shoal_store::State;
 use std::collections::BTreeMap;
@@ -60,7 +61,9 @@ impl<'a> Ties<'a> {
             // With only one node there is nothing to choose, and its own refusals say more.
             let only = tie.nodes.first().copied().filter(|_| tie.nodes.len() == 1);
             let mut members = state.tasks_unassigned().filter(|it| group.has(it.service_id));
-            let node_id = members.find_map(|member| anonymous::home(state, member));
+            let node_id = members.find_map(|member| home::of(state, member)).or_else(|| {
+                group.members.iter().find_map(|it| placement::written_node(state, &it.spec.task))
+            });
             let at_home =
                 node_id.and_then(|_| self.place(cluster, TaskRequest { node_id, ..whole.clone() }));
             let chosen = at_home.or_else(|| self.place(cluster, whole)).or(only);

@@ -67,6 +67,7 @@ impl Transaction<'_> {
         task.endpoints = endpoints.to_vec();
         task.volumes = self.attach_volumes(&task, node_id, new_volumes)?;
         self.hold_paths(&task, node_id);
+        self.record_project_copies(&task, node_id);
         if self.state.fails_over(&task) {
             task.on_partition = OnPartition::Stop;
         }

@@ -320,6 +320,10 @@ requests! {
         /// Those that earlier answers have asked for.
         #[serde(default, with = "Added::<10, 364>")]
         lists: crate::volume::earlier::EarlierLists,
+        /// The paths that are project files although the file does not say so. What tasks have
+        /// written to them is not replaced.
+        #[serde(default, with = "Added::<10, 200>")]
+        guessed_paths: Vec<String>,
     } -> Deployed;
     RollBackStack {
         name: String,

@@ -21,9 +21,7 @@ pub(crate) fn of(info: &ContainerInfo) -> Vec<AnonymousVolume> {
         name: point.name.clone(),
         has_data: false,
     };
-    // What a task writes to the node's copy of project files is just as unprotected.
-    let copies = info.mounts.iter().filter(|point| point.is_project_copy() && point.writable);
-    points(info).chain(copies).take(ANONYMOUS_VOLUMES_MAX).map(describe).collect()
+    points(info).take(ANONYMOUS_VOLUMES_MAX).map(describe).collect()
 }
 
 /// The names of the volumes that the task's next container takes over, by their targets. It never

@@ -8,7 +8,6 @@ use crate::json::{self, ResourcesRequest};
 use shoal_history::{audit, events, requests, usage};
 use shoal_model::control::{LogLine, LogsRequest};
 use shoal_model::error::printable;
-use shoal_model::project_files::WrittenCopy;
 use shoal_model::query::NodeQuery;
 use shoal_model::reach::ReachRequest;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
@@ -22,8 +21,6 @@ use std::time::Duration;
 
 /// The deadline for a report that a node has at hand.
 const REPORT_DEADLINE: Duration = Duration::from_secs(3);
-/// The deadline for a look at every file of a project.
-const SEARCH_DEADLINE: Duration = Duration::from_secs(10);
 /// The deadline for work that visits every file of a node.
 const DISK_DEADLINE: Duration = Duration::from_mins(15);
 /// The deadline for the beginning of a stream. A node behind a NAT is reached only after a dial of
@@ -274,39 +271,6 @@ impl NodeQuery for FindMissingPaths {
     /// Only the paths that were asked for count, and each of them once.
     fn check(&self, missing: Self::Frame) -> Result<Self::Answer, RpcError> {
         Ok(self.0.iter().filter(|path| missing.contains(path)).cloned().collect())
-    }
-}
-
-/// Asks to which of these images of project files tasks have written on a node.
-#[derive(Debug)]
-pub struct FindWrittenCopies(pub Vec<String>);
-
-impl NodeQuery for FindWrittenCopies {
-    const METHOD: Method = Method::WrittenCopies;
-    type Request = Vec<String>;
-    type Frame = Vec<WrittenCopy>;
-    type Answer = Vec<WrittenCopy>;
-
-    fn deadline(&self) -> Duration {
-        SEARCH_DEADLINE
-    }
-
-    fn asks_down_node(&self) -> bool {
-        false
-    }
-
-    fn request(&self) -> Self::Request {
-        self.0.clone()
-    }
-
-    /// Only the images that were asked for count, and each of them once.
-    fn check(&self, written: Self::Frame) -> Result<Self::Answer, RpcError> {
-        let asked = self.0.iter().filter_map(|image| {
-            let example = &written.iter().find(|copy| copy.image == *image)?.example;
-            let example = example.as_ref().map(|path| printable(path, TEXT_LENGTH_MAX));
-            Some(WrittenCopy { image: image.clone(), example })
-        });
-        Ok(asked.collect())
     }
 }
 

@@ -3,8 +3,8 @@
 use crate::ingress::{self, OwnProxy};
 use crate::json::{self, ResourcesRequest};
 use crate::questions::{
-    CheckNetwork, FindMissingPaths, FindWrittenCopies, ListBackups, ReadAudit, ReadAuditState,
-    ReadRequestHistory, ReadUsage, TEXT_LENGTH_MAX,
+    CheckNetwork, FindMissingPaths, ListBackups, ReadAudit, ReadAuditState, ReadRequestHistory,
+    ReadUsage, TEXT_LENGTH_MAX,
 };
 use crate::storage::Storage;
 use crate::{access_port, disk, docker, events, log_stream, paths, prune, usage};
@@ -20,6 +20,7 @@ use shoal_model::error::{chain, printable};
 use shoal_model::floating::HoldAddresses;
 use shoal_model::host_path::InspectPaths;
 use shoal_model::ingress_check::{CheckIngress, CheckProxy, ConnectToIngress};
+use shoal_model::project_files::FindWrittenCopies;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_overlay_net::{FloatingHandle, NodeNetCheck};
 use shoal_spawn::AbortOnDropHandle;
@@ -80,8 +81,7 @@ impl OwnNode for Responder {
             })),
             Method::WrittenCopies => {
                 Box::pin(answer::<FindWrittenCopies>(stream, async move |images| {
-                    let written = engine.written_copies(images).await;
-                    written.map_err(|err| RpcError::new(ErrorCode::Unavailable, chain(&err)))
+                    Ok(engine.written_copies(images).await)
                 }))
             }
             Method::RequestHistory => {

@@ -55,7 +55,7 @@ const MESSAGES: &[Message] = &[
     message::<floating::FloatingReport>("FloatingReport"),
     message::<port::CheckAccessPort>("CheckAccessPort"),
     message::<port::PortCheck>("PortCheck"),
-    message::<shoal_model::project_files::WrittenCopy>("WrittenCopy"),
+    message::<shoal_model::project_files::Written>("Written"),
     message::<shoal_model::alert::Outbox>("Outbox"),
     message::<shoal_model::stack_images::StackLeftovers>("StackLeftovers"),
 ];

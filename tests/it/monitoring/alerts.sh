@@ -364,6 +364,17 @@ volumes() {
     ended anonymous_volume nested
     ended second_writer second
 
+    mkdir -p wiki/conf; touch wiki/conf/settings
+    cat >wiki/compose.yaml <<END
+x-paths: {./conf: files}
+services: {app: {image: busybox, command: "sh -c 'echo row >/conf/page; exec sleep 9999'", stop_signal: SIGKILL, volumes: ["./conf:/conf"]}}
+END
+    shoal stack deploy -d -c wiki/compose.yaml wiki
+    began project_files_written wiki_app
+    soon shoal svc exec wiki_app rm /conf/page
+    shoal stack rm -d wiki
+    ended project_files_written wiki_app
+
     docker node update --availability pause manager1
     create db --mount src=data,dst=/data --mount src=wal,dst=/wal busybox sh -c 'echo row >>/data/rows; exec sleep 9999'
     soon is 1/1 replicas db

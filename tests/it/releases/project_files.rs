@@ -12,6 +12,11 @@ mod ci {
     use super::*;
 
     #[test]
+    fn root_written_project_files_outlast_scaling_a_rename_and_their_stack() {
+        with_cluster(1, 1, async |test| tell(test, "releases/project_files returning", &[]).await);
+    }
+
+    #[test]
     fn root_what_a_task_wrote_to_a_path_of_its_project_is_never_left_behind_silently() {
         with_cluster(1, 0, async |test| tell(test, "releases/project_files writing", &[]).await);
     }

@@ -75,6 +75,37 @@ END
     soon is shop_dir-site.uploads docker volume ls -q
 }
 
+# The stack's name is one that no image can have.
+returning() {
+    in_project blog
+    mkdir pages; echo one >pages/index
+    echo "services: {app: {$idle, volumes: ['./pages:/pages'], deploy: {$quick}}}" >compose.yaml
+    git init -q; git add -A
+    docker node update --availability pause worker1
+    shoal stack deploy Blog
+    create filler --replicas 2 --constraint node.role==manager busybox sleep 1000
+    docker node update --availability active worker1
+
+    # The emptier node gets no task, because the other one has what was written.
+    run_in Blog_app 'echo post >/pages/new'
+    shoal svc scale Blog_app=0
+    shoal svc scale Blog_app=1
+    is post run_in Blog_app 'cat /pages/new'
+    shoal stack rm Blog
+    soon has 'node `manager1` keeps written project files' shoal status
+    echo two >pages/index
+    refused 'has written `/pages/new`, and would lose that' shoal stack deploy Blog
+    echo one >pages/index
+    sed -i 's/{app: {/{web: {scale: 2, /' compose.yaml
+    shoal stack deploy Blog
+    is 'post post' within Blog_web cat /pages/new
+
+    # The service is still none with data.
+    docker node update --availability drain manager1
+    soon is 'index index' on worker1 within Blog_web ls /pages
+    soon refused "its tasks on other nodes don't see that" shoal status
+}
+
 writing() {
     local server=$PWD/old copy
     in_project wiki
@@ -83,13 +114,15 @@ writing() {
     git init -q; git add -A
     shoal deploy
     run_in wiki_app 'echo row >/conf/pages; echo edited >/motd'
-    soon has 'has written to files of its project' shoal svc explain wiki_app
+    soon has 'were written to on node `manager1`' shoal svc explain wiki_app
 
+    chmod 600 motd
+    refused 'has written `/motd`, and would lose that' shoal deploy
     echo two >motd
-    has 'has written `/motd`. New tasks start without that; it is set aside' shoal deploy
+    has 'has written `/motd`. New tasks start without that; it is set aside' shoal deploy --ignore-existing-data
     is 'two row' run_in wiki_app 'cat /motd /conf/pages'
     echo two >conf/settings
-    refused 'has written `/conf/pages`, which the new files of `./conf` lack' shoal deploy
+    refused 'has written `/conf/pages`, and would lose that' shoal deploy
 
     # The way out that the refusal names.
     # shellcheck disable=SC2154 # The last check has set it.

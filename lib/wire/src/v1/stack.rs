@@ -159,7 +159,7 @@ objects! {
     omitempty {
         release: Release,
         /// The paths that are mounted as project files although the Compose file does not say so.
-        /// The version is refused if it replaces such a folder after tasks have written to it.
+        /// The version is refused if it replaces such a path after tasks have written to it.
         guessed_paths: Vec<String>,
         /// The logs of the builds that have made the images. The last 32 KiB are kept.
         build_log: String,

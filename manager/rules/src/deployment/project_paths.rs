@@ -28,6 +28,9 @@ pub fn sources(state: &State, stack: &str) -> Vec<String> {
     let start = format!("{stack}_{VOLUME_KEY_PREFIX}");
     let own = state.volumes().filter(|volume| volume.stack().is_none_or(|owner| owner == stack));
     all.extend(own.map(|volume| volume.name.as_str()).filter(|name| name.starts_with(&start)));
+    // Files that tasks have written to outlive their stack too.
+    let copies = state.project_copies().filter(|copy| copy.stack.as_deref() == Some(stack));
+    all.extend(copies.filter(|copy| copy.written.is_some()).map(|copy| copy.image.as_str()));
     let mut seen = BTreeSet::new();
     all.retain(|source| seen.insert(repository_of(source).unwrap_or(source).to_owned()));
     all.into_iter().map(str::to_owned).collect()

@@ -5,8 +5,8 @@ use super::inputs::{ReplicaKey, is_wanted};
 use super::places::{PlaceTasks, is_current, is_live, is_serving, places, probation_left};
 use super::restart::ended_badly;
 use crate::Moment;
+use crate::home;
 use crate::together::tie_of;
-use crate::volumes::anonymous;
 use shoal_model::spec::{FailureAction, NodeNetwork, OnPartition};
 use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::volume::SlotKey;
@@ -256,7 +256,7 @@ impl<'a> Progress<'a> {
                 let frees = |id| old.endpoints.iter().any(|endpoint| endpoint.network_id == id);
                 let networks = self.state.networks_of(new);
                 networks.is_some_and(|all| all.iter().all(|network| frees(network.network_id)))
-            } else if anonymous::cramped_home(self.state, new).is_some() {
+            } else if home::cramped(self.state, new).is_some() {
                 true
             } else if self.state.nodes().any(|node| fits(node.id, None)) {
                 return Stage::Preparing;

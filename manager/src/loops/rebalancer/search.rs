@@ -3,6 +3,7 @@
 use shoal_model::placement::{AffinityKind, FailedMove};
 use shoal_model::{Node, Service, Task, TaskState, Timestamp};
 use shoal_rules::orchestrator::is_current;
+use shoal_rules::project_copies::placement::has_written_copy;
 use shoal_rules::requests::rebalance::is_updating;
 use shoal_rules::task::in_rotation;
 use shoal_rules::together::Groups;
@@ -96,8 +97,10 @@ pub(super) fn movable<'a>(
 ) -> impl Iterator<Item = &'a Task> {
     let is_alone =
         move |task: &Task| state.tasks_beside(task).all(|other| other.desired > TaskState::Running);
-    let has_data =
-        |task: &Task| task.status.container.as_ref().is_some_and(|container| container.has_volumes);
+    let has_data = move |task: &Task| {
+        task.status.container.as_ref().is_some_and(|container| container.has_volumes)
+            || task.node_id.is_some_and(|id| has_written_copy(state, &task.spec, id))
+    };
     let tasks =
         state.tasks_by_service(service.id).map(|task| &**task).filter(move |it| !has_data(it));
     tasks.filter(move |it| in_rotation(state, it) && is_current(state, service, it) && is_alone(it))

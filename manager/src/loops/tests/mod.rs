@@ -18,6 +18,7 @@ mod outages;
 mod oversized;
 mod placement;
 mod previews;
+mod project_copies;
 mod route_defaults;
 mod running;
 mod scripts;

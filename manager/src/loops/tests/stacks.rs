@@ -274,6 +274,7 @@ pub(super) fn try_deploy(
         dialect: Default::default(),
         from_backups: None,
         lists: Default::default(),
+        guessed_paths: Vec::new(),
     };
     let items = request.items.iter().collect();
     let now = world.wall();

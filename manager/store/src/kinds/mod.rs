@@ -14,6 +14,7 @@ mod identity;
 mod lease;
 mod network;
 mod node;
+mod project_copy;
 mod provider;
 mod secret;
 mod service;

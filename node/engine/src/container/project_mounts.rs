@@ -15,7 +15,7 @@ use crate::info::{MountPoint, MountPointKind};
 use crate::volume::mounts::MountRequest;
 use crate::volume::{GetVolume, fill_mount, project_copy};
 use shoal_image::Image;
-use shoal_model::project_files::{CONTENT, PATH_LABEL, copy_name, repository_of};
+use shoal_model::project_files::{CONTENT, PATH_LABEL, Written, copy_name, repository_of};
 use shoal_model::spec::MountKind;
 use shoal_tree::{Node, Root};
 use std::io;
@@ -89,7 +89,7 @@ pub(super) async fn release(env: &Env, points: &[MountPoint]) {
 }
 
 /// A file that a container has written to the copy with this name.
-pub(crate) async fn first_written(env: &Env, name: &str) -> Result<Option<String>> {
+pub(crate) async fn first_written(env: &Env, name: &str) -> Result<Option<Written>> {
     let volume = env.volumes.send(GetVolume(name.to_owned())).await??;
     blocking("search of project files", move || {
         project_copy::first_written(&volume).map_err(EngineError::disk("read", &volume.mountpoint))

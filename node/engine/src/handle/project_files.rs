@@ -1,26 +1,25 @@
 //! What containers have written to the files of projects.
 
 use crate::container::project_mounts::first_written;
-use crate::error::{EngineError, Result};
+use crate::error::{EngineError, chain};
 use crate::handle::EngineHandle;
-use shoal_model::project_files::{CONTENT, WrittenCopy, copy_name};
+use shoal_model::project_files::{CopyReports, copy_name};
 
 impl EngineHandle {
-    /// Those of this node's copies of `images` to which a container has written.
-    ///
-    /// # Errors
-    /// A copy can't be read.
-    pub async fn written_copies(&self, images: Vec<String>) -> Result<Vec<WrittenCopy>> {
-        let mut written = Vec::new();
+    /// The answer to [`shoal_model::project_files::FindWrittenCopies`].
+    pub async fn written_copies(&self, images: Vec<String>) -> CopyReports {
+        let mut reports = CopyReports::new();
         for image in images {
-            match first_written(&self.engine.env, &copy_name(&image)).await {
-                Ok(None) | Err(EngineError::NoSuch { .. }) => {}
-                found => {
-                    let example = found?.filter(|path| path != CONTENT);
-                    written.push(WrittenCopy { image, example });
+            let written = match first_written(&self.engine.env, &copy_name(&image)).await {
+                Ok(written) => written,
+                Err(EngineError::NoSuch { .. }) => None,
+                Err(err) => {
+                    tracing::debug!(err = chain(&err), "a copy of project files can't be read");
+                    continue;
                 }
-            }
+            };
+            reports.insert(image, written);
         }
-        Ok(written)
+        reports
     }
 }

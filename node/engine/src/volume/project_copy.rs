@@ -8,7 +8,7 @@
 use crate::info::VolumeInfo;
 use nix::fcntl::AtFlags;
 use nix::unistd::fchownat;
-use shoal_model::project_files::CONTENT;
+use shoal_model::project_files::{CONTENT, Written};
 use shoal_tree::{Clash, Entry, Extractor, Kind, Node, Packer, Root};
 use std::fs::{self, Permissions};
 use std::io::{self, BufRead};
@@ -41,9 +41,9 @@ pub(crate) fn fill(content: &Node, to: &Path, volume: &VolumeInfo) -> io::Result
     extractor.finish()
 }
 
-/// The path of a file that a container has written. New owners and modes don't count, nor do empty
+/// A file that a container has written. New owners and modes don't count, nor do empty
 /// folders and mount points.
-pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<String>> {
+pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<Written>> {
     let mut found = None;
     Root::open(&volume.mountpoint)?.top()?.walk(&mut |path, node| {
         let is_original = node.stat.st_mtime == original_time(volume);
@@ -54,7 +54,7 @@ pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<String>> {
         }
         Ok(found.is_none() && !path.ends_with(PYTHON_CACHE))
     })?;
-    Ok(found)
+    Ok(found.map(|path| if path == CONTENT { Written::File } else { Written::InFolder(path) }))
 }
 
 /// Makes a mount point that is missing. A file is dated 1970, unlike one that a container makes.

@@ -96,6 +96,7 @@ impl Stack {
             dialect: Default::default(),
             from_backups: None,
             lists: Default::default(),
+            guessed_paths: Vec::new(),
         }
     }
 

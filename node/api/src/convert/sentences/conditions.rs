@@ -193,6 +193,11 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "The test restore of the cluster's state is no longer failed or overdue.",
     ),
     (
+        Kind::ProjectFilesWritten,
+        "Tasks have written to project files of NAME, and no backup has that.",
+        "Written project files of NAME are no longer reported.",
+    ),
+    (
         Kind::AnonymousVolume,
         "Service NAME keeps data in an anonymous volume, which can be lost when its task is replaced.",
         "Service NAME no longer keeps data in an anonymous volume.",

@@ -2,7 +2,6 @@
 //! sends in pieces.
 
 use super::binds;
-use super::project_files;
 use super::repositories;
 use super::rollouts::write_plan;
 use crate::body::{BodyPath, Dialect, Typed};
@@ -137,12 +136,9 @@ async fn roll_back(api: Api, call: V1<(), wire::RollbackRequest>) -> ApiResult<w
     let plan = options.plan;
     let networks = network_names(&api).await?;
     let options = read_options(&options);
-    let written = project_files::written(&api, &name, &cluster::services(&api).await?).await;
-    let stack = name.clone();
     let request = RollBackStack { name, id, to, options, plan, restores_secrets: restore_secrets };
     let deployed = ask(&api, request).await?;
-    let mut warnings = binds::warnings(&api, &deployed.binds).await;
-    warnings.extend(project_files::review_rollback(&api, stack, &written, deployed.restores).await);
+    let warnings = binds::warnings(&api, &deployed.binds).await;
     Ok(answer(id, deployed, warnings, &networks))
 }
 
@@ -173,10 +169,8 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         present: cluster::services(&api).await?,
         warnings: Vec::new(),
     };
-    let guessed = body.guessed_paths.clone();
+    let guessed_paths = body.guessed_paths.clone();
     let items = reader.items(body).await?;
-    let written = project_files::written(&api, &name, &reader.present).await;
-    reader.warnings.extend(project_files::review(&name, &written, &items, &guessed)?);
     reader.warnings.extend(review(&api, &items).await?);
     let (pieces, items) = stack::pieces(items);
     let request = DeployStack {
@@ -193,6 +187,7 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         dialect,
         from_backups,
         lists: EarlierLists::new(),
+        guessed_paths,
     };
     let (id, deployed) = commit(&api, &pieces, request).await?;
     reader.warnings.extend(binds::warnings(&api, &deployed.binds).await);

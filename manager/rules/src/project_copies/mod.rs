@@ -1,0 +1,11 @@
+//! What tasks write to their nodes' copies of project files. See docs/reference/project-files.md.
+//!
+//! * `survey`: what the leader asks the nodes about the copies, and what it stores of the answers.
+//! * `placement`: how tasks get to the node of a written copy.
+//! * `review`: whether a version of a stack may leave a written copy behind.
+//! * `report`: what users are told about such copies.
+
+pub mod placement;
+pub mod report;
+pub mod review;
+pub mod survey;
