@@ -62,6 +62,9 @@ END
     dan stack rollback shop
     is one run_in shop_web 'cat /etc/app.conf'
 
+    refused 'use `shoal stack deploy`' docker stack deploy --resolve-image never -c compose.yaml shop
+    is "$cdn" task_of shop_cdn
+
     # Docker's client keeps the mount, and another node gets the files.
     update --label-add seen=yes shop_web
     docker node update --label-add web=yes manager1

@@ -1,12 +1,14 @@
 //! Which [`Dialect`] a stack has. It changes only when a file says so, because the same file gives
 //! other specs in the other dialect.
 
+use super::project_paths;
 use crate::Failure;
 use shoal_model::control::request::DeployStack;
-use shoal_model::level;
+use shoal_model::lifecycle::Lifecycle;
 use shoal_model::placement::Together;
 use shoal_model::stack::Dialect;
 use shoal_model::volume::Protection;
+use shoal_model::{Service, ServiceSpec, level};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -49,4 +51,27 @@ pub(crate) fn after(state: &State, request: &DeployStack) -> Result<Dialect, Fai
         )));
     }
     Ok(request.dialect)
+}
+
+/// Refuses the spec that `docker stack deploy` sends, if the stack has paths of its project. That
+/// client would turn them into binds of paths that the nodes lack. It updates one service after the
+/// other and stops at the first error, so the services without such a path are refused too.
+pub(crate) fn check_update(
+    state: &State,
+    stored: &Service,
+    spec: &ServiceSpec,
+) -> Result<(), Failure> {
+    let is_of_swarm = stored.spec.task.lifecycle == Lifecycle::Compose
+        && spec.task.lifecycle == Lifecycle::Swarm
+        && !project_paths::has_any(&spec.task.container);
+    let Some(stack) = stored.stack().filter(|_| is_of_swarm) else { return Ok(()) };
+    let mut live = state.services_of_stack(stack).into_iter().filter(|it| !it.pending_delete);
+    live.find(|it| project_paths::has_any(&it.spec.task.container)).map_or(Ok(()), |service| {
+        Err(Failure::precondition(format!(
+            "stack `{stack}` has the dialect `compose`, and as `docker stack deploy` reads its file, \
+             service `{}` would lose the files and the data of its relative binds: use `shoal stack \
+             deploy`, which takes the same arguments",
+            service.spec.name
+        )))
+    })
 }

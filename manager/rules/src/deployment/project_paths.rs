@@ -129,6 +129,12 @@ fn data_folder(mount: &Mount) -> Option<(&str, &str)> {
     Some((name.as_str(), labels.get(PATH_LABEL)?.as_str()))
 }
 
+/// Whether the spec mounts files of its project, or a folder for data.
+pub(super) fn has_any(spec: &ContainerSpec) -> bool {
+    spec.mounts.iter().any(|mount| data_folder(mount).is_some())
+        || spec.image_mounts.iter().any(|mount| repository_of(&mount.image).is_some())
+}
+
 fn has_files_at(spec: &ContainerSpec, target: &str) -> bool {
     let mut mounts = spec.image_mounts.iter();
     mounts.any(|mount| mount.target == target && repository_of(&mount.image).is_some())

@@ -1,5 +1,6 @@
 //! Updating a service, and the warnings about a new spec.
 
+use crate::deployment::dialect;
 use crate::service::{live_service, pinned, previous_spec, try_out, update};
 use crate::volumes::review;
 use crate::{Failure, detours, guards, labels, together, validate};
@@ -42,6 +43,7 @@ pub fn change(
         return Err(Failure::out_of_date("service", &stored.spec.name));
     }
     if !rollback {
+        dialect::check_update(state, stored, &wanted)?;
         together::check_service(state, stored, &wanted)?;
     }
     match (rollback, canary) {
