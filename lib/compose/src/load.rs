@@ -81,11 +81,6 @@ impl Project<'_> {
         name.retain(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_'));
         name.trim_start_matches(['-', '_']).to_owned()
     }
-
-    /// Writes the project as one equivalent file, unless its files have errors.
-    pub fn to_yaml(&self) -> Result<String> {
-        self.report.verdict(Ok(yaml::write(&self.root, self.root.source.interpolated)))
-    }
 }
 
 /// Fails only if there is no tree to go on with. Other errors wait in the project, for those of the

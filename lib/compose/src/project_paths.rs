@@ -141,12 +141,12 @@ impl Project<'_> {
         files.map(|(name, _)| name.clone()).filter(|name| !stated.contains_key(name)).collect()
     }
 
-    /// Writes the names of the settled paths into `root`, in place of this machine's paths.
-    pub(crate) fn name_settled(&self, root: &mut Node) {
+    /// Writes the names of the chosen paths into `root`, in place of this machine's paths.
+    pub(crate) fn name_paths(&self, root: &mut Node, is_chosen: impl Fn(&str) -> bool) {
         let services = root.get_mut("services").into_iter().flat_map(Node::children_mut);
         let lists = services.filter_map(|service| service.get_mut("volumes"));
         for mount in lists.flat_map(Node::children_mut) {
-            if let Some(name) = self.name_of(mount).filter(|name| self.settled.contains_key(name))
+            if let Some(name) = self.name_of(mount).filter(|name| is_chosen(name))
                 && let Some(source) = mount.get_mut("source")
             {
                 source.body = Body::Text(name);

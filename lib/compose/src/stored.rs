@@ -5,12 +5,14 @@
 //! result is used only if it reads as the same tree again. So a mistake in the layout loses
 //! comments, and never changes a value.
 
+use crate::error::Result;
 use crate::extensions::{DIALECT, PATHS, is_users_own};
 use crate::load::{Project, imply_jobs};
 use crate::node::{Body, Files, Node, SourceFile};
 use crate::outline::is_remark;
 use crate::secret_data::SecretData;
 use crate::{layout, short, yaml};
+use shoal_wire::v1::stack::StackBasis;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -25,12 +27,22 @@ const SECRET_KEYS: [&str; 6] =
 const FIXED_MAPPINGS: [&str; 4] = ["build", "deploy", "healthcheck", "logging"];
 
 impl Project<'_> {
+    /// Writes the project as one equivalent file, unless its files have errors. Relative binds stay
+    /// relative, because in Compose's dialect an absolute source is a path of the servers.
+    pub fn to_yaml(&self) -> Result<String> {
+        let mut root = self.root.clone();
+        if self.travels(&StackBasis::of_new_stack()) {
+            self.name_paths(&mut root, |_| true);
+        }
+        self.report.verdict(Ok(yaml::write(&root, root.source.interpolated)))
+    }
+
     /// One file that means the same as the project, except that it lacks the data of secrets. It
     /// has the order and the comments of the first file.
     pub fn to_yaml_without_secrets(&self) -> String {
         let secrets = SecretData::of(&self.root, &self.files);
         let mut resolved = self.root.clone();
-        self.name_settled(&mut resolved);
+        self.name_paths(&mut resolved, |name| self.settled.contains_key(name));
         drop_own_keys(&mut resolved);
         drop_secrets(&mut resolved, &secrets);
         let is_faithful = |text: &String| {

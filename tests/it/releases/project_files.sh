@@ -39,6 +39,8 @@ END
     refused Read-only run_in shop_cdn 'touch /www/run'
     lacks sha256 as eve docker service inspect -f '{{json .Spec.TaskTemplate.ContainerSpec.Mounts}}' shop_web
     has '"./app.conf:/etc/app.conf"' shoal stack history --show 1 shop
+    shoal stack config >merged.yaml
+    has 'path ./app.conf: files of the release (1 file, 4B), unchanged' dan deploy --plan -c merged.yaml
 
     # A colleague has other times, no git, and uploads of their own.
     in_project other; cp -r ../shop .; cd shop || exit; rm -rf .git

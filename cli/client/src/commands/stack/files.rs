@@ -56,8 +56,7 @@ pub(super) async fn stack(
     }
     check_name(&name)?;
     let basis = basis(client, &name).await?;
-    let first = input.dir.join(files.first().cloned().unwrap_or_default());
-    let folder = real(&first.with_file_name(""));
+    let folder = folder_of(&input);
     let paths = Paths::settle(&mut project, (&name, &basis), &folder, args)?;
     let stack = compose::convert(&project, &name, &basis, true);
     project.warnings().iter().for_each(warn);
@@ -94,6 +93,16 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
         .then(|| compose::convert(&project, UNNAMED, &StackBasis::of_new_stack(), false));
     project.warnings().iter().for_each(warn);
     converted.transpose()?;
+    let folder = folder_of(&input);
+    if folder != real(&input.dir)
+        && project.travels(&StackBasis::of_new_stack())
+        && !project.bound_paths().is_empty()
+    {
+        warn(format!(
+            "relative binds start at `{}`: deploy this output from there",
+            folder.display()
+        ));
+    }
     print(&project.to_yaml()?)
 }
 
@@ -120,6 +129,12 @@ fn load_named<'a>(input: &mut Input<'a>, name: Option<String>) -> Result<(Projec
     };
     input.variables.entry(PROJECT_NAME.to_owned()).or_insert_with(|| name.clone());
     Ok((compose::load(input)?, name))
+}
+
+/// The real path of the folder of the first file.
+fn folder_of(input: &Input<'_>) -> PathBuf {
+    let first = input.dir.join(input.files.first().cloned().unwrap_or_default());
+    real(&first.with_file_name(""))
 }
 
 fn real(path: &Path) -> PathBuf {
