@@ -23,7 +23,9 @@ pub const PATH_LABEL: &str = "shoal.project-path";
 pub const VOLUME_KEY_PREFIX: &str = "dir-";
 
 /// Begins the name of the local volume with a node's copy of files.
-pub const COPY_PREFIX: &str = "files.";
+const COPY_PREFIX: &str = "files.";
+/// The digits of the hash that ends such a name.
+const COPY_DIGITS: usize = 24;
 
 /// The only entry at the top of an image of files: the file or the folder itself.
 pub const CONTENT: &str = "content";
@@ -153,7 +155,13 @@ pub fn copy_name(image: &str) -> String {
     let repository = repository_of(image).unwrap_or_default();
     let shown = repository.rsplit_once('-').map_or(repository, |(start, _hash)| start);
     let shown = shown.trim_start_matches(REGISTRY).replace(FILES_FOLDER, "");
-    format!("{COPY_PREFIX}{}", unique_words(&shown, image, 24))
+    format!("{COPY_PREFIX}{}", unique_words(&shown, image, COPY_DIGITS))
+}
+
+/// Whether the name of a local volume has the form of a [`copy_name`].
+pub fn is_copy_name(name: &str) -> bool {
+    name.starts_with(COPY_PREFIX)
+        && name.rsplit_once('-').is_some_and(|(_, hash)| hash.len() == COPY_DIGITS)
 }
 
 /// The letters and digits of `shown` as words in lower case, and then a hash of `identity`.

@@ -98,6 +98,7 @@ returning() {
     is post run_in Blog_app 'cat /pages/new'
     shoal stack rm Blog
     soon has 'node `manager1` keeps written project files' shoal status
+    shoal volume prune -af
     echo two >pages/index
     refused 'has written `/pages/new`, and would lose that' shoal stack deploy Blog
     echo one >pages/index

@@ -1,5 +1,6 @@
 //! The rest of the engine's interface: images, volumes, events, facts.
 
+use crate::container::project_mounts::first_written;
 use crate::container::{recover, start};
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::Event;
@@ -18,6 +19,7 @@ use shoal_image::{
     Distribution, Image, ImageStore, LoadedImage, Progress, ProgressSink, Push, PushError, Pushed,
     Reference, RegistryAuth, RegistryError, Removed,
 };
+use shoal_model::project_files::is_copy_name;
 use shoal_model::spec::Platform;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -404,6 +406,12 @@ impl EngineHandle {
                 && !self.engine.env.volume_dir.is_precious(&volume.name)?
                 && !volume.is_elsewhere();
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
+                continue;
+            }
+            // The next task of the stack comes back for what was written to its project files.
+            if is_copy_name(&volume.name)
+                && !matches!(first_written(&self.engine.env, &volume.name).await, Ok(None))
+            {
                 continue;
             }
             let size = crate::host::tree_size::tree_bytes(volume.mountpoint).await?;
