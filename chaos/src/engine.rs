@@ -84,6 +84,7 @@ impl Container {
 struct State {
     containers: BTreeMap<ContainerId, Container>,
     made: u64,
+    reboots: u64,
     /// Tasks whose running container was stopped or removed since [`FakeEngine::take_stops`].
     stops: Vec<(TaskId, Ending)>,
     /// Counts starts and ends.
@@ -216,6 +217,12 @@ impl FakeEngine {
     pub fn crash(&self) {
         self.interrupt(Container::is_running, &exit(137), "lost its machine");
         self.with_volumes(VolumeDisk::reboot);
+        self.state.send_modify(|state| state.reboots += 1);
+    }
+
+    /// How often the machine has lost its power.
+    pub(crate) fn reboots(&self) -> u64 {
+        self.state.borrow().reboots
     }
 
     /// The program of the `choice`th running container fails. Returns its service.

@@ -10,6 +10,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, NetworkSink, TaskRuntime};
 use shoal_daemon::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
+use shoal_model::id::BootId;
 use shoal_model::network::{WireGuardBackend, WireGuardDescription};
 use shoal_model::volume::BtrfsSupport;
 use shoal_model::{NodeDescription, NodeId, Resources};
@@ -19,6 +20,7 @@ use shoal_store::consensus::WallClock;
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, IdentityHandle, ca};
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::task::AbortHandle;
@@ -75,6 +77,14 @@ impl Machine for SimulatedMachine {
     async fn remove_overlay(&self) -> bool {
         self.parts().overlay.crash();
         false
+    }
+
+    fn boot(&self) -> BootId {
+        BootId::from_bits(u128::from(self.number) << 64 | u128::from(self.parts().engine.reboots()))
+    }
+
+    fn local_address(&self, _: SocketAddr) -> Option<IpAddr> {
+        Some(crate::network::addr(self.number).ip())
     }
 
     fn runtime(&self) -> Arc<dyn TaskRuntime> {

@@ -233,6 +233,8 @@ kinds! {
     VolumeDataMissing = "volume_data_missing",
     /// Tasks have written to project files, and only their node has that.
     ProjectFilesWritten = "project_files_written",
+    /// Several machines have the key of one node, and the operator has to choose one.
+    NodeCloned = "node_cloned",
 }
 
 impl ConditionKind {

@@ -214,6 +214,10 @@ object_id!(
     /// One connection of a node to the dispatcher; a new one invalidates the one before.
     SessionId
 );
+object_id!(
+    /// One machine from its boot until it is switched off. It is on no disk, so no clone has it.
+    BootId
+);
 
 /// A manager in Raft's own numbering. Never reused within a cluster.
 #[derive(

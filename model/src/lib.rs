@@ -25,6 +25,7 @@
 //! * `entrance` holds the ingress nodes that are in service, which DNS records and floating
 //!   addresses follow.
 //! * `floating` has those addresses, and the orders that nodes get about them.
+//! * `clones` has the records and messages about several machines with one node's key.
 //! * `access` holds roles, grants, identities and their credentials.
 //! * `redact` removes what may hold a password from the values that viewers and the read-only
 //!   socket get.
@@ -56,6 +57,7 @@ mod author;
 pub mod automation;
 mod autoscale;
 pub mod certificate;
+pub mod clones;
 pub mod cluster;
 pub mod codec;
 pub mod command;

@@ -1,6 +1,8 @@
 //! The nodes of a cluster.
 
+use crate::clones::{Choice, OtherMachine};
 use crate::cluster::Trust;
+use crate::id::BootId;
 use crate::network::{MeshAddress, WireGuardDescription};
 use crate::resources::{GenericResource, GenericResources};
 use crate::{Labels, Meta, NodeId, NodeRole, RaftNodeId, Resources, Timestamp};
@@ -101,6 +103,9 @@ pub struct NodeDescription {
     /// node's own entries are discarded.
     pub corrections: Vec<String>,
     pub volumes: crate::storage::support::VolumeSupport,
+    /// Tells the machine from its clones. `None` below feature level 10.
+    #[serde(default, with = "crate::codec::Added::<10, 260>")]
+    pub boot: Option<BootId>,
 }
 
 /// What the file system of a node's data root is nearly out of.
@@ -197,9 +202,22 @@ pub struct Node {
     /// first.
     #[serde(default, with = "crate::codec::Added::<9, 900>")]
     pub logs_replaced_at: Vec<Timestamp>,
+    /// The machines that have its key too, oldest first.
+    #[serde(default, with = "crate::codec::Added::<10, 261>")]
+    pub other_machines: Vec<OtherMachine>,
 }
 
 impl Node {
+    /// Whether two machines were seen for this node, and it is not settled yet which one stays.
+    pub fn is_cloned(&self) -> bool {
+        self.other_machines.iter().any(|it| matches!(it.choice, Choice::Open | Choice::Chosen))
+    }
+
+    /// The choice about the machine with this mark, if that is one of its other machines.
+    pub fn choice_about(&self, mark: BootId) -> Option<Choice> {
+        self.other_machines.iter().find(|other| other.mark == mark).map(|other| other.choice)
+    }
+
     /// The volume plugins that it has reported.
     pub fn volume_plugins(&self) -> &[crate::storage::support::VolumePlugin] {
         self.description.as_ref().map_or(&[], |description| &description.volumes.plugins)

@@ -100,6 +100,10 @@ pub enum Method {
     /// What the node's Docker has of a project, or a step of its move. Request and answer are JSON
     /// text.
     Docker = 170,
+    /// A machine asks whether it may act as its node ([`crate::clones::AdmitMachine`]).
+    AdmitMachine = 180,
+    /// The [`crate::id::BootId`] of the called machine, for a caller that has the same key.
+    Boot = 181,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -120,11 +124,13 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 48] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
         Self::Session,
+        Self::AdmitMachine,
+        Self::Boot,
         Self::Leave,
         Self::NetFeed,
         Self::Attach,
@@ -176,6 +182,8 @@ impl Method {
             // A certificate is enough, because these handlers look up the key and tell a removed
             // node that it is removed.
             Self::RenewCertificate | Self::Session => Access::Certificate,
+            // These handlers compare the key too.
+            Self::AdmitMachine | Self::Boot => Access::Certificate,
             Self::Leave
             | Self::NetFeed
             | Self::Attach

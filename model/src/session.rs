@@ -61,6 +61,8 @@ pub enum NodeMessage {
     /// Asks for [`ManagerMessage::Drained`]. The node has reported that none of its tasks is ready
     /// any more.
     AwaitDrained,
+    /// Answers [`ManagerMessage::RollCall`] with its number.
+    Present(u64),
 }
 
 /// The named volumes of a node.
@@ -119,6 +121,12 @@ pub enum ManagerMessage {
     /// Answers [`NodeMessage::AwaitDrained`]: every node that is heard of routes by the stored
     /// statuses of this node's tasks.
     Drained,
+    /// Another machine calls with this node's key, so the leader wants proof that this one lives.
+    /// Sent only to a node that has named its [boot](NodeDescription::boot).
+    RollCall(u64),
+    /// Another machine is this node, so this one must stop all that it does for the cluster. Sent
+    /// only to a node that has named its boot.
+    Cloned,
 }
 
 /// A manager's identity and address.

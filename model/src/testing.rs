@@ -58,6 +58,7 @@ pub fn node(id: NodeId) -> Node {
         mesh: None,
         hold_until: None,
         logs_replaced_at: Vec::new(),
+        other_machines: Vec::new(),
         data: Default::default(),
     }
 }

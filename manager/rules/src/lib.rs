@@ -68,6 +68,7 @@ pub mod allowance;
 mod allowance_users;
 pub mod arguments;
 mod canary;
+pub mod clones;
 pub mod crashes;
 pub mod defaults;
 pub mod deployment;

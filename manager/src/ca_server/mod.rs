@@ -363,6 +363,7 @@ pub(crate) fn new_node(
         public_key_digest,
         hold_until: None,
         logs_replaced_at: Vec::new(),
+        other_machines: Vec::new(),
         data: Default::default(),
         mesh: None,
     }

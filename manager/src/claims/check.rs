@@ -103,6 +103,7 @@ impl Claim for NodeMessage {
             // A sequence is only echoed, and the dispatcher grants a hold for a minute at most.
             Self::Heartbeat { sequence: _ }
             | Self::Hold { duration_ms: _ }
+            | Self::Present(_)
             | Self::Resync
             | Self::Goodbye
             | Self::AwaitDrained => self,

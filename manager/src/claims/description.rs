@@ -56,6 +56,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         is_shutting_down,
         corrections: _,
         volumes,
+        boot,
     } = reported;
     let mut notes = Corrections::default();
     let is_usable = |addr: &SocketAddr| is_of_machine(state, addr.ip());
@@ -91,6 +92,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         is_shutting_down,
         corrections: Vec::new(),
         volumes: notes.fix("volume plugins", &volumes, volume_support),
+        boot,
     };
     description.corrections.extend(notes.into_text());
     description

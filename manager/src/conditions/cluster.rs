@@ -1,7 +1,7 @@
 //! The rules for the cluster as a whole, its nodes and its certificates.
 
-use super::backups;
 use super::inputs::{About, DAY, Finding, GRACE, Inputs, MINUTE, listed};
+use super::{backups, clones};
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{Cause, ConditionKind as Kind, Severity, Subject};
 use shoal_model::{
@@ -159,13 +159,14 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
         NodeState::Down | NodeState::Disconnected => None,
     };
     if let Some(finding) = meant {
-        return vec![Some(finding.graded(Severity::Notice, true))];
+        return vec![Some(finding.graded(Severity::Notice, true)), clones::of_node(inputs, node)];
     }
     let is_short_of_memory =
         node.description.as_ref().is_some_and(|description| description.is_short_of_memory);
     let has_new_log = node.spec.role == NodeRole::Manager
         && node.logs_replaced_at.last().is_some_and(|at| inputs.now.since(*at) < DAY);
     vec![
+clones::of_node(inputs, node),
         node.is_down().then(|| {
             // The tasks that are still wanted there are those that could not move.
             if inputs.state.tasks_by_node(node.id).any(|task| task.desired == TaskState::Running) {

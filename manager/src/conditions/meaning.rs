@@ -182,6 +182,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::DnsRecordsFailing, ..) => {
             "Visitors may not find a working node, now or after the next failure of a node."
         }
+        (Kind::NodeCloned, ..) => {
+            "Only one of the machines runs tasks, and the other keeps its data. No backup of the node's volumes is removed until you choose."
+        }
         (Kind::ManagerLogDamaged, ..) => {
             "The other managers have the cluster's state, so none of it is lost. The same disk may also damage the volumes on this machine, so check it and your backups."
         }

@@ -15,6 +15,7 @@
 //! reader. What other code needs to know goes into `Finding::involving` and `Finding::caused_by`.
 
 mod backups;
+mod clones;
 mod cluster;
 mod cures;
 mod failover;

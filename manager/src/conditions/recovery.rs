@@ -71,6 +71,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::QuorumLost => now("has a leader again"),
         Kind::QuorumFragile => now("has enough managers that answer again"),
         Kind::NodeDown => when(is_up, "is up again"),
+        Kind::NodeCloned => now("is one machine again"),
         Kind::DiskLow => when(is_up, "has enough free disk space again"),
         Kind::MemoryLow => when(is_up, "has enough free memory again"),
         Kind::MeshPathBroken => now("has working paths between all nodes that are up"),

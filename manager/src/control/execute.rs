@@ -84,6 +84,7 @@ impl Context {
             ControlRequest::ListNodes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetNode(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateNode(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ChooseMachine(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveNode(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListServices(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetService(it) => it.handle(call).await?.into_frames(),

@@ -5,14 +5,14 @@ use super::handler::{Call, Handler};
 use crate::claims::Lane;
 use crate::context::Context;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
-use shoal_model::control::request::{GetNode, ListNodes, RemoveNode, UpdateNode};
+use shoal_model::control::request::{ChooseMachine, GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{Availability, Node, NodeId, NodeRole, NodeState, NodeStatus};
 use shoal_rules::requests::node::{
     check_removal, check_remover, orphan_tasks, revoke_tokens, update,
 };
-use shoal_rules::{Failure, quorum};
+use shoal_rules::{Failure, clones, quorum};
 use shoal_store::State;
 use shoal_store::consensus::Member;
 use shoal_transport::{RpcStream, StreamError};
@@ -65,6 +65,13 @@ impl Handler for UpdateNode {
             ))
         };
         context.propose_decided(state, decide).await
+    }
+}
+
+impl Handler for ChooseMachine {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok((clones::choose(state, &self)?, ()));
+        call.context.propose_decided(call.state, decide).await
     }
 }
 

@@ -3,6 +3,7 @@
 use super::liveness::Liveness;
 use super::outbox::Outbox;
 use parking_lot::Mutex;
+use shoal_model::id::BootId;
 use shoal_model::{NodeId, SessionId, TaskId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,6 +21,9 @@ pub(super) struct Session {
     pub(super) id: SessionId,
     /// Where the node calls from.
     pub(super) ip: IpAddr,
+    pub(super) boot: Option<BootId>,
+    /// The number of the last roll call that it has answered.
+    pub(super) answered: u64,
     pub(super) outbox: Arc<Outbox>,
 }
 

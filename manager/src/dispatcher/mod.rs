@@ -5,6 +5,7 @@
 //! connection means nothing by itself, because a daemon may come back; only silence for the down
 //! limit makes a node DOWN.
 //!
+//! * `admission`: which machine gets the session, if several have a node's key.
 //! * [`assignments`]: which tasks a node must know, pure.
 //! * `backlog`: a session's reports, until the node's write budget allows them.
 //! * `gate`: the tasks whose stop request is held back.
@@ -18,6 +19,7 @@
 //! * `term`: the state that all of these share during one leadership; `live`: its sessions and
 //!   heartbeats.
 
+mod admission;
 pub mod assignments;
 mod backlog;
 mod gate;
@@ -44,9 +46,10 @@ use leases::LeaseBook;
 use live::Live;
 use liveness::Liveness;
 use parking_lot::Mutex;
+use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::session::{ManagerMessage, ManagerPeer};
 use shoal_store::consensus::Leadership;
-use shoal_transport::{Peer, RpcStream};
+use shoal_transport::{Peer, RpcStream, StreamError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use term::Term;
@@ -99,6 +102,7 @@ impl Dispatcher {
             live,
             gate: Gate::new(started),
             writer,
+            roll_calls: 0.into(),
             revival: Notify::new(),
             cancel: cancel.clone(),
         });
@@ -125,6 +129,25 @@ impl Dispatcher {
             Some(term) => session::run(term, peer, stream).await,
             None => self.redirect(stream).await,
         }
+    }
+
+    /// Serves [`shoal_model::rpc::Method::AdmitMachine`].
+    pub(crate) async fn admit_machine(
+        &self,
+        peer: Peer,
+        mut stream: RpcStream,
+    ) -> Result<(), StreamError> {
+        let (Some(caller), Some(request)) = (&peer.identity, stream.recv().await?) else {
+            return Ok(());
+        };
+        let term = self.0.term.lock().clone();
+        let answer = match term {
+            Some(term) => admission::answer(&term, caller, peer.addr.ip(), request)
+                .await
+                .map_err(|failure| failure.error),
+            None => Err(RpcError::new(ErrorCode::NotLeader, "this manager is not the leader")),
+        };
+        stream.reply(&answer).await
     }
 
     /// Redirects a node to other managers, the leader first.

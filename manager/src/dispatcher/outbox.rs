@@ -25,6 +25,8 @@ pub(super) struct Pending {
     pub(super) role: bool,
     /// Batches of statuses that are in the store.
     pub(super) acks: Vec<u64>,
+    /// The number of the newest roll call.
+    pub(super) roll_call: Option<u64>,
     /// Why the session is over, if it is.
     pub(super) closed: Option<String>,
 }
@@ -53,6 +55,10 @@ impl Outbox {
 
     pub(super) fn ack(&self, batch: u64) {
         self.update(|pending| pending.acks.push(batch));
+    }
+
+    pub(super) fn roll_call(&self, number: u64) {
+        self.update(|pending| pending.roll_call = Some(number));
     }
 
     pub(super) fn close(&self, reason: String) {

@@ -1,5 +1,6 @@
 //! One node's session: answers its heartbeats, takes its reports, sends it its assignments.
 
+use super::admission;
 use super::assignments;
 use super::backlog::Backlog;
 use super::gate;
@@ -10,14 +11,17 @@ use super::writer::Report;
 use crate::claims::{Checked, Lane, Reporter, yield_to_rivals};
 use crate::role_manager::manager_peers;
 use futures_util::future::{BoxFuture, OptionFuture};
+use shoal_model::clones::Admission;
 use shoal_model::cluster::{CloudMetadata, Heartbeats, Trust};
 use shoal_model::command::StoreAction;
+use shoal_model::id::BootId;
 use shoal_model::level;
 use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::{AssignmentsMessage, ManagerMessage, NodeMessage};
 use shoal_model::spec::OnPartition;
 use shoal_model::{NodeId, SessionId, Task};
+use shoal_rules::clones::Applicant;
 use shoal_store::{State, role_now};
 use shoal_transport::{Peer, PeerIdentity, RpcReceiver, RpcSender, RpcStream, StreamError};
 use std::net::SocketAddr;
@@ -61,6 +65,7 @@ struct Active {
     node_id: NodeId,
     id: SessionId,
     addr: SocketAddr,
+    boot: Option<BootId>,
     outbox: Arc<Outbox>,
     sender: RpcSender,
     /// Number of the last assignments message.
@@ -106,12 +111,18 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         record_refusal(&term, node_id, *description, &reason);
         return dismiss(node_id, stream, &ManagerMessage::Closed(reason)).await;
     }
+    let boot = description.boot;
+    let applicant = boot.map(|boot| Applicant { boot, mark: None, addr: peer.addr.ip() });
+    if let Some(farewell) = refusal_of_machine(&term, node_id, applicant).await {
+        return dismiss(node_id, stream, &farewell).await;
+    }
     let (sender, receiver) = stream.split();
-    let (id, outbox) = term.open(node_id, peer.addr.ip());
+    let (id, outbox) = term.open(node_id, peer.addr.ip(), boot);
     let mut active = Active {
         node_id,
         id,
         addr: peer.addr,
+        boot,
         outbox,
         sender,
         sequence: 0,
@@ -120,7 +131,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         trust: description.trust.clone(),
         sent_heartbeats: None,
         sent_closed_metadata: false,
-        was_down: is_down(&state, node_id),
+        was_down: is_down(&term.context.store.view(), node_id),
         draining: None,
         unanswered: Unanswered::default(),
         term: Arc::clone(&term),
@@ -156,6 +167,23 @@ async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
     match context.consensus.read_barrier().await {
         Ok(()) => (!knows()).then_some(ManagerMessage::Removed),
         Err(err) => Some(ManagerMessage::Closed(err.to_string())),
+    }
+}
+
+/// The answer to a machine that has the node's key, but may not act as the node. One that is too
+/// old to name its boot can't be told from another.
+async fn refusal_of_machine(
+    term: &Term,
+    node_id: NodeId,
+    applicant: Option<Applicant>,
+) -> Option<ManagerMessage> {
+    match admission::decide(term, node_id, applicant?).await {
+        Ok(Admission::Granted { .. }) => None,
+        Ok(Admission::Refused) => Some(ManagerMessage::Cloned),
+        Ok(Admission::Pending) => {
+            Some(ManagerMessage::Closed("the node may still run on another machine".to_owned()))
+        }
+        Err(failure) => Some(ManagerMessage::Closed(failure.error.message)),
     }
 }
 
@@ -282,7 +310,8 @@ impl Active {
         if let Some(sent_at) = self.changes_sent_at {
             tokio::time::sleep_until(sent_at + CHANGES_PERIOD).await;
         }
-        let Pending { tasks, complete, managers, role, acks, closed } = self.outbox.take();
+        let Pending { tasks, complete, managers, role, acks, roll_call, closed } =
+            self.outbox.take();
         let state = self.term.context.store.view();
         if let Some(reason) = closed {
             let farewell = match state.node(self.node_id) {
@@ -291,6 +320,9 @@ impl Active {
             };
             self.send(&farewell).await?;
             return Ok(Flow::End);
+        }
+        if let Some(number) = roll_call {
+            self.send(&ManagerMessage::RollCall(number)).await?;
         }
         if complete {
             self.send_complete(&state).await?;
@@ -369,6 +401,11 @@ impl Active {
             NodeMessage::Hello { .. } => {
                 return Err(SessionError::Protocol("a second hello in one session"));
             }
+            NodeMessage::Heartbeat { .. } if self.is_replaced() => {
+                // The agent learns the verdict when it asks for its next session.
+                self.outbox.close("another machine was chosen for this node".to_owned());
+            }
+            NodeMessage::Present(number) => self.term.record_answer(self.node_id, self.id, number),
             NodeMessage::Heartbeat { sequence } => {
                 self.unanswered.push(sequence);
                 self.renew_lease().await?;
@@ -397,6 +434,13 @@ impl Active {
         }
         self.write_backlog();
         Ok(Flow::Continue)
+    }
+
+    /// Whether the operator has chosen another machine for the node.
+    fn is_replaced(&self) -> bool {
+        let state = self.term.context.store.view();
+        let own = state.node(self.node_id).zip(self.boot);
+        own.is_some_and(|(node, boot)| node.choice_about(boot).is_some())
     }
 
     /// Renews the node's lease, if that is safe. The node repeats a heartbeat that gets no answer.

@@ -6,9 +6,11 @@ use super::outbox::Outbox;
 use super::writer::Writer;
 use crate::context::Context;
 use parking_lot::Mutex;
+use shoal_model::id::BootId;
 use shoal_model::{NodeId, SessionId};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +21,8 @@ pub(super) struct Term {
     pub(super) live: Arc<Mutex<Live>>,
     pub(super) gate: Gate,
     pub(super) writer: Writer,
+    /// How many roll calls were made.
+    pub(super) roll_calls: AtomicU64,
     /// Wakes the watchdog, because a node was heard that the store does not show as ready.
     pub(super) revival: Notify,
     pub(super) cancel: CancellationToken,
@@ -26,7 +30,12 @@ pub(super) struct Term {
 
 impl Term {
     /// Opens a session and signals the node's previous one to end.
-    pub(super) fn open(&self, node_id: NodeId, ip: IpAddr) -> (SessionId, Arc<Outbox>) {
+    pub(super) fn open(
+        &self,
+        node_id: NodeId,
+        ip: IpAddr,
+        boot: Option<BootId>,
+    ) -> (SessionId, Arc<Outbox>) {
         let id = SessionId::from_bits(self.context.ids.bits());
         let outbox = Arc::new(Outbox::default());
         let state = self.context.store.view();
@@ -39,11 +48,30 @@ impl Term {
             live.liveness.extend_grace(Instant::now());
         }
         live.liveness.record_contact(node_id, Instant::now());
-        let session = Session { id, ip, outbox: Arc::clone(&outbox) };
+        let session = Session { id, ip, boot, answered: 0, outbox: Arc::clone(&outbox) };
         if let Some(former) = live.sessions.insert(node_id, session) {
             former.outbox.close("the node has opened a newer session".to_owned());
         }
         (id, outbox)
+    }
+
+    /// Asks the node's session for a sign of life, and returns the number that the answer will
+    /// have. A heartbeat is no proof, because it may have been on its way since before a reboot.
+    pub(super) fn call_roll(&self, node_id: NodeId) -> u64 {
+        let live = self.live.lock();
+        let number = self.roll_calls.fetch_add(1, Ordering::Relaxed) + 1;
+        if let Some(session) = live.sessions.get(&node_id).filter(|it| it.boot.is_some()) {
+            session.outbox.roll_call(number);
+        }
+        number
+    }
+
+    /// Session `id` has answered the roll call with this number.
+    pub(super) fn record_answer(&self, node_id: NodeId, id: SessionId, number: u64) {
+        let mut live = self.live.lock();
+        if let Some(session) = live.sessions.get_mut(&node_id).filter(|it| it.id == id) {
+            session.answered = number;
+        }
     }
 
     /// Forgets a session unless a newer one has taken its place.

@@ -89,6 +89,7 @@ impl ManagerHandle {
                 parts.dispatcher.handle(peer, stream).await;
                 Ok(())
             }
+            (Method::AdmitMachine, _) => parts.dispatcher.admit_machine(peer, stream).await,
             (Method::Leave, Some(caller)) => parts.control.serve_leave(caller, stream).await,
             (Method::RaftJoin, Some(caller)) => parts.roles.serve_raft_join(caller, stream).await,
             (Method::RaftRejoin, Some(caller)) => {

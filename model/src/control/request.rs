@@ -687,6 +687,12 @@ requests! {
         /// The node that had this data, if several have their own.
         from: Option<NodeId>,
     } -> ();
+    /// Says which of the machines with a node's key is that node.
+    ChooseMachine {
+        node_id: NodeId,
+        /// Its address, or its id if another one has the same address.
+        machine: String,
+    } -> ();
 }
 
 impl ControlRequest {

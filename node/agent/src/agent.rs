@@ -96,6 +96,7 @@ pub struct AgentHandle {
     role: watch::Receiver<Option<NodeRole>>,
     renewal: Arc<Notify>,
     state: watch::Receiver<SessionState>,
+    cloned: CancellationToken,
     cancel: CancellationToken,
     tracker: TaskTracker,
 }
@@ -149,7 +150,9 @@ impl Agent {
                 tracker.spawn(cancel.clone().run_until_cancelled_owned(lease).boxed());
                 tracker.spawn(cancel.clone().run_until_cancelled_owned(feed.run()).boxed());
             }
+            let cloned = CancellationToken::new();
             let search = Search {
+                cloned: cloned.clone(),
                 connector: options.connector,
                 tasks: tasks.clone(),
                 description: described,
@@ -178,6 +181,7 @@ impl Agent {
                 role: wanted_role,
                 renewal,
                 state: session_state,
+                cloned,
                 cancel,
                 tracker,
             })
@@ -348,6 +352,11 @@ impl AgentHandle {
     /// Waits until the managers ask this node to get a new certificate.
     pub async fn renewal_wanted(&self) {
         self.renewal.notified().await;
+    }
+
+    /// Waits until a leader has said that another machine is this node.
+    pub async fn refused_as_clone(&self) {
+        self.cloned.cancelled().await;
     }
 
     /// The role that the managers want this node to have; `None` until they send it.

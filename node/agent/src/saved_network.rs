@@ -19,12 +19,25 @@ pub struct SavedNetwork {
     changes: Arc<dyn AgentDisk>,
     /// What `whole` is known to hold, with its checksum.
     base: Mutex<Option<(NetState, u64)>>,
+    is_withheld: bool,
 }
 
 impl SavedNetwork {
     /// Keeps the state on two disks, which `open` makes from a file's name.
     pub fn new(open: impl Fn(&str) -> Arc<dyn AgentDisk>) -> Self {
-        Self { whole: open("network"), changes: open("network-changes"), base: Mutex::default() }
+        Self {
+            whole: open("network"),
+            changes: open("network-changes"),
+            base: Mutex::default(),
+            is_withheld: false,
+        }
+    }
+
+    /// With `true`, the node has no networks until a leader sends them. That is for a machine that
+    /// may be a clone: WireGuard's peers would follow it, and send it the original's traffic.
+    #[must_use]
+    pub fn withheld(self, is_withheld: bool) -> Self {
+        Self { is_withheld, ..self }
     }
 
     /// Writes the state. A state that can't be encoded can't have been received.
@@ -61,6 +74,9 @@ impl SavedNetwork {
 
     /// Reads the last state. A damaged state counts as missing: the managers send it again.
     pub(crate) async fn load(&self) -> Option<NetState> {
+        if self.is_withheld {
+            return None;
+        }
         let (mut state, checksum) = read::<NetState>(&*self.whole).await.ok()??;
         // Without its changes the state may be weeks old, and admit nodes that were removed since.
         // Changes of another state are older than this one.

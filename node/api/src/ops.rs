@@ -64,6 +64,8 @@ pub struct LocalNode {
     pub role: NodeRole,
     /// The manager runs in this daemon, so that control requests can be answered.
     pub control_available: bool,
+    /// Another machine is this node. The state is then an error, which says what to do.
+    pub is_kept_out: bool,
     /// Why the manager is not running, on a node that should run one.
     pub manager_fault: Option<String>,
     /// The address that others use for it.

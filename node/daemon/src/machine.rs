@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, FileDisk, NetworkSink, TaskRuntime};
 use shoal_manager::manager::{Host, RandomIds, SystemClock};
+use shoal_model::id::BootId;
 use shoal_model::node::DiskShortage;
 use shoal_model::session::ManagerPeer;
 use shoal_model::volume::{BtrfsSupport, Programs};
@@ -18,7 +19,7 @@ use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, IdentityHandle, NodeKey, RpcHandler};
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -48,6 +49,13 @@ pub trait Machine: Send + Sync + 'static {
     /// Removes the cluster's networks from the machine, whichever daemon made them and however far
     /// it got. It needs nothing of the membership. Returns whether there were any.
     async fn remove_overlay(&self) -> bool;
+
+    /// Stays the same when the daemon restarts, and differs after a reboot and in a clone.
+    fn boot(&self) -> BootId;
+
+    /// The IP address of `advertised` if the machine has it, and otherwise the one from which it
+    /// would call there. `None` without a route.
+    fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr>;
 
     /// Whether the disk is nearly full, and every change of that.
     fn disk_shortage(&self) -> tokio::sync::watch::Receiver<Option<DiskShortage>> {

@@ -283,6 +283,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         &options.engine.run_root.join("rehearsals"),
     );
     let machine = LinuxMachine {
+        boot: LinuxMachine::read_boot(),
         proxy: proxy.clone(),
         disk: disk.clone(),
         events: events.clone(),

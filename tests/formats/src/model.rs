@@ -17,6 +17,8 @@ const MESSAGES: &[Message] = &[
     message::<control::CertificateResponse>("CertificateResponse"),
     message::<control::RenewRequest>("RenewRequest"),
     message::<control::LeaveRequest>("LeaveRequest"),
+    message::<shoal_model::clones::AdmitMachine>("AdmitMachine"),
+    message::<shoal_model::clones::Admission>("Admission"),
     message::<control::RaftJoinRequest>("RaftJoinRequest"),
     message::<control::RaftJoinResponse>("RaftJoinResponse"),
     message::<control::RaftRejoinRequest>("RaftRejoinRequest"),

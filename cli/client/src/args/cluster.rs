@@ -73,6 +73,13 @@ pub(crate) enum NodeCommand {
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
+    /// Say which machine is the node, after a clone of it was booted; the other keeps its data
+    Choose {
+        /// Name or ID (`self` for the current node)
+        node: String,
+        /// Address of the machine, as `shoal status` shows it
+        machine: String,
+    },
     /// Say which node has the data of a path that services bind; nothing is copied
     AssignPath {
         /// The node that had this data, if several have their own

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use shoal_wire::docker::node::{Node, NodeRole, NodeSpec, NodeState};
 use shoal_wire::docker::system::SwarmInfo;
 use shoal_wire::v1::placement::{ASSIGN_PATH, PathAssignment};
-use shoal_wire::v1::review::{DRAIN, NodeDrain};
+use shoal_wire::v1::review::{CHOOSE_MACHINE, DRAIN, MachineChoice, NodeDrain};
 use shoal_wire::v1::volume::DECLARE_OFF;
 
 const COLUMNS: &[Column] = &[
@@ -87,6 +87,7 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             })
             .await
         }
+        NodeCommand::Choose { node, machine } => choose(client, &node, machine).await,
         NodeCommand::AssignPath { from, node, path } => assign(client, &node, path, from).await,
         NodeCommand::Promote { nodes } => {
             set_role(client, &nodes, NodeRole::Manager, "promoted to a manager").await
@@ -99,6 +100,17 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         }
         NodeCommand::Update(args) => update(client, args).await,
     }
+}
+
+async fn choose(client: &Client, node: &str, machine: String) -> Result<()> {
+    let request = MachineChoice { machine };
+    client.v1(&CHOOSE_MACHINE, &[&resolved(client, node).await?]).body(&request).send().await?;
+    eprintln!(
+        "{node}: every machine but {} is kept out, and keeps its data. Switch it off, or make it a \
+         machine of its own with `shoal leave --force` there.",
+        request.machine
+    );
+    print(&format!("{node}\n"))
 }
 
 async fn assign(client: &Client, node: &str, path: String, from: Option<String>) -> Result<()> {

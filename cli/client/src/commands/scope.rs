@@ -112,9 +112,9 @@ fn of_node(command: &NodeCommand) -> Scope {
         | NodeCommand::DeclareOff { nodes } => (nodes.as_slice(), Scope::Cluster),
         NodeCommand::Df(args) => (args.nodes.as_slice(), Scope::Cluster),
         NodeCommand::Prune(args) => (args.nodes.as_slice(), Scope::Cluster),
-        NodeCommand::WhatIf { node, .. } | NodeCommand::AssignPath { node, .. } => {
-            (std::slice::from_ref(node), Scope::Cluster)
-        }
+        NodeCommand::WhatIf { node, .. }
+        | NodeCommand::Choose { node, .. }
+        | NodeCommand::AssignPath { node, .. } => (std::slice::from_ref(node), Scope::Cluster),
         NodeCommand::Promote { nodes }
         | NodeCommand::Demote { nodes }
         | NodeCommand::Rm { nodes, .. } => (nodes.as_slice(), Scope::Managers),

@@ -20,6 +20,11 @@ pub const CHECK_REMOVAL: Endpoint<(), (), MachineRemoval> = Endpoint::new(
     "/nodes/{name}/check-removal",
     "Fails if data or visitors would be lost with a node's machine. Nothing is changed.",
 );
+pub const CHOOSE_MACHINE: Endpoint<(), (), MachineChoice> = Endpoint::new(
+    Method::Post,
+    "/nodes/{name}/choose",
+    "Says which of the machines with a node's key is that node. The others are kept out.",
+);
 pub const REVIEW_POLICY: Endpoint<Warnings, (), VolumePolicy> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/policy/review",
@@ -37,6 +42,12 @@ objects! {
     pub struct MachineRemoval {
         /// The machine's data is to be deleted too.
         purge: bool,
+    }
+
+    /// The body of [`CHOOSE_MACHINE`].
+    pub struct MachineChoice {
+        /// The machine, as the condition `node_cloned` names it.
+        machine: String,
     }
 
     /// What the user should know about a change.

@@ -114,6 +114,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         | Is::EndClusterRehearsal(_)
         | Is::UpdateNode(_)
         | Is::RemoveNode(_)
+        | Is::ChooseMachine(_)
         | Is::DeclareNodeOff(_)
         | Is::PlanDrain(_)
         | Is::PlanNodeLoss(_)

@@ -21,4 +21,6 @@ pub(super) enum SessionError {
     Ended,
     #[error("this node was removed from the cluster")]
     Removed,
+    #[error("another machine is this node")]
+    Cloned,
 }

@@ -257,6 +257,8 @@ impl SessionLoop {
                     self.tasks.shared().reports.acknowledge(&sent.batch);
                 }
             }
+            ManagerMessage::RollCall(number) => open.send(&NodeMessage::Present(number)).await?,
+            ManagerMessage::Cloned => return Err(SessionError::Cloned),
             ManagerMessage::Closed(reason) => return Err(SessionError::Closed(reason)),
             ManagerMessage::Removed => return Err(SessionError::Removed),
         }

@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 /// The longest wait before a search in a cluster without a slowdown, and what each step of the
@@ -56,6 +57,8 @@ pub(crate) struct Search {
     pub(crate) state: watch::Sender<SessionState>,
     /// The slowdown that a leader has last named.
     pub(crate) slowdown: AtomicU32,
+    /// Cancelled once a leader has said that another machine is this node.
+    pub(crate) cloned: CancellationToken,
 }
 
 impl Search {
@@ -201,7 +204,12 @@ impl Search {
                 }
                 ManagerMessage::Closed(reason) => return Err(SessionError::Closed(reason)),
                 ManagerMessage::Removed => return Err(SessionError::Removed),
+                ManagerMessage::Cloned => {
+                    self.cloned.cancel();
+                    return Err(SessionError::Cloned);
+                }
                 ManagerMessage::Role(_)
+                | ManagerMessage::RollCall(_)
                 | ManagerMessage::Held
                 | ManagerMessage::Renew
                 | ManagerMessage::Drained

@@ -80,6 +80,7 @@ const ROUTES: &[(&str, AuditKind, &str)] = &[
     ("POST /nodes/{}/update", Write, "update node"),
     ("POST /nodes/{}/assign-path", Write, "assign path to node"),
     ("POST /nodes/{}/check-removal", Read, "plan removal of node"),
+    ("POST /nodes/{}/choose", Write, "choose machine of node"),
     ("POST /nodes/{}/declare-off", Write, "declare node off"),
     ("POST /nodes/{}/drain", Write, "drain node"),
     ("POST /nodes/{}/prune", Write, "prune node"),

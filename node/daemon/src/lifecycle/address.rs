@@ -158,6 +158,14 @@ fn routed_address(managers: &[SocketAddr]) -> Option<IpAddr> {
     first.into_iter().chain(others).find_map(source_towards)
 }
 
+/// See [`crate::Machine::local_address`].
+pub(crate) fn local_address(advertised: SocketAddr) -> Option<IpAddr> {
+    let ip = advertised.ip();
+    let mut interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    let is_own = ip.is_loopback() || interfaces.any(|it| ip_of(&it) == Some(ip));
+    if is_own { Some(ip) } else { source_towards(advertised) }
+}
+
 /// Connecting a UDP socket only chooses the route. Nothing is sent.
 fn source_towards(peer: SocketAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(if peer.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" }).ok()?;

@@ -3,6 +3,7 @@
 use super::state::SharedState;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use shoal_model::id::BootId;
 use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
 use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream};
 use tokio::runtime::Handle;
@@ -11,12 +12,32 @@ use tokio::runtime::Handle;
 /// real-time thread; everything else moves to the ordinary runtime.
 pub(super) struct ControlHandler {
     pub(super) state: SharedState,
+    pub(super) boot: BootId,
     pub(super) ordinary: Handle,
+}
+
+impl ControlHandler {
+    /// Lets a clone of this machine find out that it is one.
+    async fn name_boot(&self, peer: Peer, mut stream: RpcStream) {
+        let own = self.state.get().member().and_then(|member| member.ports.identity().current());
+        let has_same_key = own
+            .zip(peer.identity)
+            .is_some_and(|(own, caller)| own.peer().public_key_digest == caller.public_key_digest);
+        let refusal =
+            || RpcError::new(ErrorCode::NotFound, "this machine is not the caller's node");
+        if stream.recv::<()>().await.is_ok() {
+            // A caller that is gone needs no answer.
+            drop(stream.reply(&has_same_key.then_some(self.boot).ok_or_else(refusal)).await);
+        }
+    }
 }
 
 #[async_trait]
 impl RpcHandler for ControlHandler {
     async fn handle(&self, peer: Peer, method: Method, stream: RpcStream) {
+        if method == Method::Boot {
+            return self.name_boot(peer, stream).await;
+        }
         let Some(manager) = self.state.manager() else {
             // Raft's replies have no place for this error, and the leader would report them as
             // damaged.

@@ -5,7 +5,7 @@ use super::context::Context;
 use super::error::LifecycleError;
 use super::files::NodeFiles;
 use super::state::{SharedState, State};
-use super::{autolock, entrance, member, recovery, transitions};
+use super::{autolock, clones, entrance, member, recovery, transitions};
 use crate::machine::Machine;
 use crate::options::NodeOptions;
 use futures_util::future::BoxFuture;
@@ -32,6 +32,9 @@ const RETURN_RETRY_MIN: Duration = Duration::from_secs(1);
 const RETURN_RETRY_MAX: Duration = Duration::from_secs(30);
 /// How long after the daemon's start requests wait for the node's return, as in Docker.
 const RETURN_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// The pause after acting on a verdict, which comes again if the disk has not taken it.
+const VERDICT_PAUSE: Duration = Duration::from_secs(1);
 
 /// A handle to a node's cluster membership. Clones control the same node.
 #[derive(Clone)]
@@ -89,11 +92,41 @@ impl Lifecycle {
                 let attempt =
                     this.run(Box::pin(async move { Ok(transitions::resume(&node).await) }));
                 let outcome = attempt.await;
+                if !this.tried.is_cancelled() {
+                    let following =
+                        this.stopping.clone().run_until_cancelled_owned(this.follow_verdicts());
+                    drop(shoal_spawn::spawn(following));
+                }
                 this.tried.cancel();
                 if outcome != Ok(ControlFlow::Continue(())) {
                     return;
                 }
                 tokio::time::sleep(backoff.next_pause()).await;
+            }
+        })
+    }
+
+    /// Takes this machine out of the cluster when another one is its node, and back in when it is
+    /// chosen. Never returns.
+    fn follow_verdicts(&self) -> BoxFuture<'static, ()> {
+        let this = self.clone();
+        Box::pin(async move {
+            loop {
+                let changed = this.state_changed();
+                let verdict = tokio::select! {
+                    biased;
+                    () = changed => continue,
+                    verdict = async { clones::next_verdict(&this.node, &this.state()).await } => verdict,
+                };
+                let node = this.node.clone();
+                let obeyed = this.run(Box::pin(async move {
+                    transitions::obey(&node, verdict).await;
+                    Ok(())
+                }));
+                if obeyed.await.is_ok() {
+                    this.resume().await;
+                }
+                tokio::time::sleep(VERDICT_PAUSE).await;
             }
         })
     }

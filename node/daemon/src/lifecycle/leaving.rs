@@ -3,7 +3,9 @@
 
 use super::context::Context;
 use super::entrance;
+use super::record::NodeRecord;
 use super::state::Member;
+use shoal_agent::agent::SessionState;
 use shoal_model::NodeRole;
 use shoal_model::control::LeaveRequest;
 use shoal_model::error::chain;
@@ -38,7 +40,11 @@ pub(super) async fn stays_manager(node: &Context, member: &Member) -> bool {
 /// Has the managers move the node's tasks away, and notifies them when none runs here any more. If
 /// the managers can't be reached, they find out later when the node stays silent.
 pub(super) async fn empty(node: &Context, member: &Member) {
-    let drains = ask(member, LeaveRequest::Drain).await;
+    // A clone that has no verdict yet would drain its original.
+    let record = NodeRecord::load(&node.options.data_root).ok().flatten();
+    let may_be_clone = record.is_some_and(|record| record.has_moved(&*node.machine))
+        && *member.agent.session_state().borrow() == SessionState::Searching;
+    let drains = !may_be_clone && ask(member, LeaveRequest::Drain).await;
     if drains {
         Box::pin(entrance::leave(member)).await;
         let emptied = tokio::time::timeout(DRAIN_MAX, member.agent.emptied()).await;

@@ -49,6 +49,7 @@ pub(super) fn open_ports(
         identity: IdentityHandle::new(identity),
         control: Arc::new(ControlHandler {
             state: node.state.clone(),
+            boot: node.machine.boot(),
             ordinary: Handle::current(),
         }),
         managers: node.state.known_managers(),
@@ -86,7 +87,8 @@ pub(super) async fn start(
     let overlay = machine.start_overlay(place, ports.calls(), managers).await;
     overlay.describe(&mut description).await;
     let folder = node.files.agent_folder();
-    let saved = SavedNetwork::new(|name| machine.network_disk(&folder, name));
+    let saved = SavedNetwork::new(|name| machine.network_disk(&folder, name))
+        .withheld(record.has_moved(&**machine));
     let agent = Agent::start(AgentOptions {
         connector: ports.calls(),
         seeds: record.managers.clone(),
@@ -192,6 +194,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         is_shutting_down: false,
         trust: Some(identity.trust().clone()),
         corrections: Vec::new(),
+        boot: Some(node.machine.boot()),
         volumes: VolumeSupport {
             btrfs: node.machine.btrfs_support(),
             plugins: Vec::new(),
@@ -223,7 +226,7 @@ pub(super) async fn hand_over_leadership(node: &Context) {
 pub(super) async fn stop(node: &Context) {
     let ports = match &*node.state.get() {
         State::Alone | State::Pending | State::Stranded(_) | State::Locked => return,
-        State::Starting(ports, _) => ports.clone(),
+        State::Starting(ports, _) | State::KeptOut(ports, _) => ports.clone(),
         State::Active(member, _) => {
             member.cancel.cancel();
             member.loops.close();

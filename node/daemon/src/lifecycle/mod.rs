@@ -6,6 +6,7 @@
 mod address;
 mod autolock;
 mod certificate;
+mod clones;
 mod context;
 mod control_port;
 mod entrance;
@@ -21,7 +22,7 @@ mod role;
 mod state;
 mod transitions;
 
-pub(crate) use address::parse as parse_address;
+pub(crate) use address::{local_address, parse as parse_address};
 pub use certificate::join_token;
 pub use handle::Lifecycle;
 pub(crate) use record::NodeRecord;

@@ -1,9 +1,11 @@
 //! The membership data that the daemon stores besides its certificate: addresses, and managers to
 //! try first.
 
+use crate::machine::Machine;
 use serde::{Deserialize, Serialize};
 use shoal_agent::FileDisk;
 use shoal_atomic_file::{Durability, state};
+use shoal_model::id::BootId;
 use shoal_model::session::ManagerPeer;
 use std::fs;
 use std::io;
@@ -52,6 +54,13 @@ pub(crate) struct NodeRecord {
     /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_path_addr: Option<IpAddr>,
+    /// The machine's own address when a leader last took it for the node. `None` stands for the
+    /// advertised one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) local_addr: Option<IpAddr>,
+    /// Set while another machine is this node: see [`shoal_model::clones`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) mark: Option<BootId>,
 }
 
 impl NodeRecord {
@@ -69,7 +78,14 @@ impl NodeRecord {
             managers,
             data_path_port: None,
             data_path_addr: None,
+            local_addr: None,
+            mark: None,
         }
+    }
+
+    /// Whether the machine has another address than the node had. It may then be a clone.
+    pub(crate) fn has_moved(&self, machine: &dyn Machine) -> bool {
+        machine.local_address(self.advertise) != self.local_addr.or(Some(self.advertise.ip()))
     }
 
     /// The bulk port's public address. If it is the port after the control port, the same is

@@ -8,8 +8,10 @@
 //! with a certificate      └──join── Stranded ──leave --force──► Alone
 //! ```
 //!
-//! A failed `init` or `join` returns to the state that it began in.
+//! A failed `init` or `join` returns to the state that it began in. A starting or active node
+//! becomes `KeptOut` if another machine has its place, and `Pending` again if it is chosen.
 
+use super::record::NodeRecord;
 use crate::machine::{KnownManagers, Overlay, Ports};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, select_all};
@@ -32,6 +34,11 @@ use tokio_util::task::TaskTracker;
 const REMOVED: &str = "this node was removed from the cluster, and its tasks were stopped: use `shoal leave \
      --force`, then `shoal join` to rejoin";
 
+/// The message of a machine that is kept out.
+pub(super) const KEPT_OUT: &str = "another machine is this node, so this one runs no tasks: `shoal leave --force` \
+     makes it a machine of its own, and keeps its volumes. To make it the node instead, run `shoal node \
+     choose` on a manager, or `shoal init --force-new-cluster` here if the other was the only manager";
+
 #[derive(Clone, Default)]
 pub(crate) enum State {
     /// The node is in no cluster.
@@ -47,6 +54,8 @@ pub(crate) enum State {
     Stranded(String),
     /// The node's keys are sealed. It serves nothing until it is unlocked, and then resumes.
     Locked,
+    /// Another machine is this node. This one only asks whether it was chosen instead.
+    KeptOut(Arc<dyn Ports>, Arc<NodeRecord>),
 }
 
 /// The role that the node performs. It follows the role in the certificate.
@@ -80,16 +89,21 @@ impl State {
     pub(super) fn member(&self) -> Option<&Arc<Member>> {
         match self {
             Self::Active(member, _) => Some(member),
-            Self::Alone | Self::Pending | Self::Starting(..) | Self::Stranded(_) | Self::Locked => {
-                None
-            }
+            Self::Alone
+            | Self::Pending
+            | Self::Starting(..)
+            | Self::Stranded(_)
+            | Self::Locked
+            | Self::KeptOut(..) => None,
         }
     }
 
     pub(super) fn role(&self) -> &Role {
         match self {
             Self::Starting(_, role) | Self::Active(_, role) => role,
-            Self::Alone | Self::Pending | Self::Stranded(_) | Self::Locked => &Role::Worker,
+            Self::Alone | Self::Pending | Self::Stranded(_) | Self::Locked | Self::KeptOut(..) => {
+                &Role::Worker
+            }
         }
     }
 
@@ -115,10 +129,11 @@ impl State {
             Self::Alone => LocalState::Inactive,
             Self::Locked => LocalState::Locked,
             Self::Pending | Self::Starting(..) => LocalState::Pending,
+            Self::KeptOut(..) => LocalState::Error(KEPT_OUT.to_owned()),
             Self::Stranded(reason) => LocalState::Error(reason.clone()),
             Self::Active(member, role) => return member.local(role),
         };
-        LocalNode { state, ..LocalNode::default() }
+        LocalNode { state, is_kept_out: matches!(self, Self::KeptOut(..)), ..LocalNode::default() }
     }
 }
 

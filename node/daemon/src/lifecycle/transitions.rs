@@ -1,10 +1,11 @@
 //! Found, join, resume and leave. The caller runs one at a time.
 
 use super::address::{self, CONTROL_PORT};
+use super::clones::{self, Verdict};
 use super::context::Context;
 use super::error::LifecycleError;
 use super::record::{NodeRecord, RecordError};
-use super::state::{Member, Role, State};
+use super::state::{KEPT_OUT, Member, Role, State};
 use super::{leaving, member, recovery, role};
 use crate::machine::Ports;
 use shoal_agent::agent::SessionState;
@@ -33,9 +34,56 @@ const ELECTION_PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, RpcError> {
     if options.force_new_cluster && !matches!(*node.state.get(), State::Alone) {
+        succeed_original(node, &options).await?;
         return recovery::force_new_cluster(node, &options).await;
     }
     from_alone(node, try_init(node, options)).await
+}
+
+/// Starts a manager's clone that is kept out, if nobody is left who could choose it.
+async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<(), RpcError> {
+    let state = node.state.get();
+    let State::KeptOut(ports, record) = &*state else { return Ok(()) };
+    if ports.identity().current().is_none_or(|own| own.role() != NodeRole::Manager) {
+        return Err(kept_out());
+    }
+    if clones::ask_anybody(node, &**ports, record).await.is_some() {
+        let text = "this machine is a clone, and its cluster still answers: use `shoal node choose` \
+             on a manager, or switch the original off if it is the only one";
+        return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
+    }
+    let record = NodeRecord::clone(record);
+    // The ports are free only once nothing refers to them.
+    drop(state);
+    let (_, advertise) =
+        address::choose(&node.options, &options.listen_addr, &options.advertise_addr, &[])
+            .map_err(LifecycleError::from)?;
+    clones::let_in(node, record, advertise.ip()).await?;
+    if let Err(error) = try_resume(node).await {
+        strand(node, &error).await;
+        return Err(error.into());
+    }
+    Ok(())
+}
+
+/// Acts on a verdict about this machine, unless it has left meanwhile. [`resume`] must follow.
+pub(super) async fn obey(node: &Context, verdict: Verdict) {
+    let is_active = node.state.get().member().is_some();
+    let is_kept_out = matches!(*node.state.get(), State::KeptOut(..));
+    let outcome = match (verdict, NodeRecord::load(&node.options.data_root)) {
+        (Verdict::Moved, Ok(Some(mut record))) => return clones::note_address(node, &mut record),
+        (Verdict::Refused, Ok(Some(record))) if is_active => {
+            clones::keep_out(node, record, node.machine.boot()).await
+        }
+        (Verdict::Chosen(addr), Ok(Some(record))) if is_kept_out => {
+            clones::let_in(node, record, addr).await
+        }
+        (Verdict::Refused | Verdict::Chosen(_), Err(err)) => Err(err.into()),
+        _ => Ok(()),
+    };
+    if let Err(error) = outcome {
+        strand(node, &error).await;
+    }
 }
 
 /// Makes this node the only manager of the cluster in a backup.
@@ -136,6 +184,7 @@ pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<()
     let stranded = match &*state {
         State::Active(member, _) => return reconnect(member, &options).await,
         State::Alone => None,
+        State::KeptOut(..) => return Err(kept_out()),
         State::Stranded(reason) => Some(reason.clone()),
         State::Pending | State::Starting(..) | State::Locked => {
             return Err(already_a_member());
@@ -322,11 +371,15 @@ pub(super) async fn resume(node: &Arc<Context>) -> ControlFlow<()> {
     let Err(error) = try_resume(node).await else {
         return ControlFlow::Break(());
     };
+    strand(node, &error).await;
+    if error.may_pass() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+}
+
+async fn strand(node: &Context, error: &LifecycleError) {
     member::stop(node).await;
-    let text = format!("{}{}", chain(&error), error.way_back());
+    let text = format!("{}{}", chain(error), error.way_back());
     tracing::error!(err = %text, "failed to return to the cluster");
     node.state.set(State::Stranded(text));
-    if error.may_pass() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
 }
 
 /// Opens the keys of a locked node. [`resume`] must follow.
@@ -359,10 +412,14 @@ async fn try_resume(node: &Arc<Context>) -> Result<(), LifecycleError> {
         Err(err) if err.is_damage() => Some(rebuild_record(node, &err)?),
         loaded => loaded?,
     };
-    let Some(record) = record else {
+    let Some(mut record) = record else {
         return become_alone(node, node.files.discard());
     };
     let ports = member::open_ports(node, record.listen, identity.key(), Some(identity.clone()))?;
+    if let Some(mark) = clones::check_start(node, &*ports, &mut record).await {
+        drop(ports);
+        return clones::keep_out(node, record, mark).await;
+    }
     come_back(node, ports, &identity, record).await
 }
 
@@ -415,6 +472,15 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
         }
         // The node has no means to notify the cluster.
         leaving::remove_tasks(node).await;
+    } else if let State::KeptOut(ports, record) = &*state {
+        if !force {
+            return Err(kept_out());
+        }
+        // This ends the machine's other questions, which would put it on the leader's list again.
+        node.state.set(State::Starting(ports.clone(), Role::Worker));
+        clones::ask_leader(node, &**ports, record, true).await;
+        leaving::remove_tasks(node).await;
+        member::stop(node).await;
     } else if matches!(*state, State::Locked) {
         if !force {
             let text = "Swarm is encrypted and locked. Please unlock it first or use `--force` to \
@@ -455,6 +521,10 @@ fn become_alone(node: &Context, deleted: Result<(), LifecycleError>) -> Result<(
         Err(err) => State::Stranded(chain(err)),
     });
     deleted
+}
+
+fn kept_out() -> RpcError {
+    RpcError::new(ErrorCode::FailedPrecondition, KEPT_OUT)
 }
 
 fn already_a_member() -> RpcError {

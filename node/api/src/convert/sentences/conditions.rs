@@ -253,6 +253,11 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "The audit log is no longer failing.",
     ),
     (
+        Kind::NodeCloned,
+        "Node NAME exists on more than one machine.",
+        "Node NAME is one machine again.",
+    ),
+    (
         Kind::ManagerLogDamaged,
         "Manager NAME had a damaged copy of the cluster's state, and gets a new one. Its disk may be failing.",
         "The damage on manager NAME is no longer reported.",

@@ -91,9 +91,10 @@ async fn init(State(api): State<Api>, Typed(body, at): Typed<InitRequest>) -> Ap
         signing_ca,
         availability: body.availability.unwrap_or_default().mirror(),
     };
+    let local = api.lifecycle.local();
     if !options.force_new_cluster {
         require_no_cluster(&api)?;
-    } else if api.lifecycle.local().state != LocalState::Inactive {
+    } else if local.state != LocalState::Inactive && !local.is_kept_out {
         require_manager(&api)?;
     }
     let node_id = api.lifecycle.init(options).await?;

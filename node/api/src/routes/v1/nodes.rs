@@ -1,4 +1,4 @@
-//! Draining a node and checking its removal, with the refusals that Docker lacks.
+//! What Docker lacks for nodes: a drain and a removal with refusals, and the choice among clones.
 
 use crate::caller::Permission::Write;
 use crate::cluster::{self, ask};
@@ -8,11 +8,17 @@ use crate::error::ApiResult;
 use crate::state::Api;
 use shoal_model::Availability;
 use shoal_model::control::PlannedChange;
-use shoal_model::control::request::UpdateNode;
-use shoal_wire::v1::review::{CHECK_REMOVAL, DRAIN, MachineRemoval, NodeDrain, Warnings};
+use shoal_model::control::request::{ChooseMachine, UpdateNode};
+use shoal_wire::v1::review::{
+    CHECK_REMOVAL, CHOOSE_MACHINE, DRAIN, MachineChoice, MachineRemoval, NodeDrain, Warnings,
+};
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![v1(&DRAIN, Write.admin(), drain), v1(&CHECK_REMOVAL, Write.admin(), check_removal)]
+    vec![
+        v1(&DRAIN, Write.admin(), drain),
+        v1(&CHECK_REMOVAL, Write.admin(), check_removal),
+        v1(&CHOOSE_MACHINE, Write.admin(), choose),
+    ]
 }
 
 async fn drain(api: Api, call: V1<(), NodeDrain>) -> ApiResult<Warnings> {
@@ -22,6 +28,12 @@ async fn drain(api: Api, call: V1<(), NodeDrain>) -> ApiResult<Warnings> {
     spec.availability = Availability::Drain;
     ask(&api, UpdateNode { id: node.id, version: node.meta.version, spec }).await?;
     Ok(Warnings { warnings })
+}
+
+async fn choose(api: Api, call: V1<(), MachineChoice>) -> ApiResult<()> {
+    let node_id = cluster::node(&api, &call.name).await?.node.id;
+    ask(&api, ChooseMachine { node_id, machine: call.body.machine }).await?;
+    Ok(())
 }
 
 async fn check_removal(api: Api, call: V1<(), MachineRemoval>) -> ApiResult<()> {

@@ -1,0 +1,32 @@
+//! The rule for a node that several machines claim to be.
+
+use super::inputs::{Finding, Inputs, listed};
+use shoal_model::Node;
+use shoal_model::clones::Choice;
+use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_rules::{arguments, clones};
+
+pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Option<Finding> {
+    if !node.is_cloned() {
+        return None;
+    }
+    let about = inputs.about(Subject::Node(node.id), &node.display_name(), None);
+    let mut machines = clones::machines(node);
+    machines.sort_by_key(|(_, id)| node.choice_about(*id) != Some(Choice::Chosen));
+    let roles = machines.iter().map(|(word, id)| match node.choice_about(*id) {
+        None if node.is_down() => format!("{word} was the node and is down"),
+        None => format!("{word} is the node"),
+        Some(Choice::Chosen) => format!("{word} is chosen and has not taken over yet"),
+        Some(Choice::Stopping) => format!("{word} has to stop"),
+        Some(Choice::Open | Choice::Rejected) => format!("{word} is kept out"),
+    });
+    let reason = format!(
+        "node `{}` exists on more than one machine: {}. Choose either; `shoal leave --force` on \
+         the one that is kept out makes it a machine of its own",
+        about.name,
+        listed(roles)
+    );
+    let (first, _) = machines.first()?;
+    let command = format!("shoal node choose {} {first}", arguments::node(inputs.state, node));
+    Some(about.plain_warning(Kind::NodeCloned, &reason, &command).graded(Severity::Critical, true))
+}
