@@ -21,7 +21,7 @@ put_back() {
     host reboot "$1"
 }
 
-# `boot_beside NAME COPY` boots the snapshot of NAME as the new host COPY, at the next free address.
+# `boot_beside NAME COPY [unplugged]` boots the snapshot of NAME as the new host COPY, at the next free address.
 boot_beside() {
     host add "$2"
     cp -a "$HOSTS/$1/snapshot/." "$HOSTS/$2/data"
@@ -31,5 +31,6 @@ boot_beside() {
         mount --bind "$1/data" "$0/data"; mount --bind "$1/run" "$0/run"; hostname "${0##*/}"
         cat /proc/sys/kernel/random/uuid >/run/boot_id
         mount --bind /run/boot_id /proc/sys/kernel/random/boot_id' "$HOSTS/$1" "$HOSTS/$2"
+    [ "${3:-}" != unplugged ] || host unplug "$2"
     host start "$2"
 }
