@@ -94,7 +94,7 @@ impl Client {
         self.made += 1;
         let id = ServiceId::from_bits(self.made);
         let spec = self.spec(self.made);
-        let request = CreateService { id, spec: Box::new(spec.clone()) };
+        let request = CreateService { id, spec: Box::new(spec.clone()), is_strict: false };
         self.write(id, request, Some(spec)).await;
     }
 
@@ -121,6 +121,7 @@ impl Client {
             spec: Box::new(spec.clone()),
             rollback: false,
             canary: None,
+            is_strict: false,
         };
         self.write(id, request, Some(spec)).await;
     }

@@ -42,7 +42,7 @@ async fn rebalance_crowded_service(api: &mut Api, id: ServiceId, name: String) {
     spec.task.placement.constraints.push(format!("node.labels.{name}==true"));
     spec.rebalance_after_ms = Some(1_000);
     spec.routes.push(specs::route(&format!("{name}.test")));
-    api.insist(CreateService { id, spec: Box::new(spec) }).await;
+    api.insist(CreateService { id, spec: Box::new(spec), is_strict: false }).await;
     api.wait_for(|state| {
         let serving = state.tasks_by_service(id).filter(|task| in_rotation(state, task));
         (serving.count() as u64 >= REPLICAS).then_some(())

@@ -1,7 +1,7 @@
 //! The earlier specs of a service.
 
 use crate::codec::Added;
-use crate::{Author, IdentityId, ServiceSpec, Timestamp, codec};
+use crate::{Author, IdentityId, ServiceMode, ServiceSpec, Timestamp, codec};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -81,9 +81,16 @@ impl History {
 }
 
 /// The spec of `version` with the replicas and the credentials of `current`. A version with local
-/// data never gets the autoscaler's count.
+/// data never gets the autoscaler's count, and data that had one writer never gets the replicas of
+/// a spec without that data.
 pub fn restored(version: &ServiceSpec, current: &ServiceSpec) -> ServiceSpec {
-    let keeps_count = current.autoscale.is_some() && version.local_data().is_some();
+    let (then, today) = (&version.task, &current.task);
+    let adds_writers = matches!(version.mode, ServiceMode::Replicated { replicas: 0 | 1 })
+        && matches!(current.mode, ServiceMode::Replicated { replicas: 2.. })
+        && (then.written_volumes().any(|name| !today.writes(name))
+            || then.written_paths().any(|path| !today.writes_path(path)));
+    let keeps_count =
+        adds_writers || (current.autoscale.is_some() && version.local_data().is_some());
     let mode = if keeps_count { &version.mode } else { &current.mode }.clone();
     let registry_auth = current.registry_auth.clone();
     ServiceSpec { mode, registry_auth, ..version.clone() }

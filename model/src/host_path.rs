@@ -31,6 +31,8 @@ pub struct BindRule {
     pub data: BindData,
     /// The first deployment of the service makes the source, if no node has it.
     pub is_made_once: bool,
+    /// The user has said that the data is for sharing.
+    pub has_many_writers: bool,
 }
 
 /// What the source of a bind holds.

@@ -169,7 +169,9 @@ impl User {
         }
         self.api.world.with_ledger(|ledger| ledger.add_database(self.database.name()));
         let id = ServiceId::from_bits(FIRST_ID + self.database as u128);
-        self.api.insist(CreateService { id, spec: Box::new(self.database.spec()) }).await;
+        self.api
+            .insist(CreateService { id, spec: Box::new(self.database.spec()), is_strict: false })
+            .await;
     }
 
     fn volume<'s>(&self, state: &'s State) -> Option<&'s Volume> {

@@ -19,6 +19,9 @@ pub(crate) const SHARED: &str = "x-shared";
 /// The key of a mount that lets the first deployment make its source. The short syntax implies it.
 pub(crate) const CREATE: &str = "x-create";
 
+/// The key of a mount whose value `false` says that the data is for sharing.
+pub(crate) const ONE_WRITER: &str = "x-one-writer";
+
 /// Adds the rules to the services, each of which comes with its place in the file. A rule that a
 /// label has set stays.
 pub(crate) fn with_rules(
@@ -29,7 +32,7 @@ pub(crate) fn with_rules(
     let mut written = BTreeSet::new();
     for (node, service) in &services {
         for mount in binds(&service.spec) {
-            if says(node, mount, SHARED) {
+            if flag(node, mount, SHARED) == Some(true) {
                 shared.insert(mount.source.clone());
             } else if !mount.read_only && !is_of_system(&mount.source) && !is_spread(&service.spec)
             {
@@ -54,8 +57,9 @@ pub(crate) fn with_rules(
                 BindData::None
             };
             let is_own = matches!(data, BindData::One | BindData::Each) && !mount.read_only;
-            let create = is_own && says(node, mount, CREATE);
-            Some((mount.target.clone(), BindRule { data, create }))
+            let create = is_own && flag(node, mount, CREATE) == Some(true);
+            let many_writers = flag(node, mount, ONE_WRITER) == Some(false);
+            Some((mount.target.clone(), BindRule { data, create, many_writers }))
         };
         let rules: Vec<_> = binds(spec).filter_map(rule).collect();
         for (target, rule) in rules {
@@ -76,11 +80,11 @@ fn is_for_one_task(source: &str) -> bool {
         && [".Task.ID", ".Task.Name", ".Node"].iter().any(|it| source.contains(it))
 }
 
-/// Whether the item of the service's `volumes` that became `mount` has this flag.
-fn says(service: &Node, mount: &Mount, key: &str) -> bool {
+/// The value of a key in the item of the service's `volumes` that became `mount`.
+fn flag(service: &Node, mount: &Mount, key: &str) -> Option<bool> {
     let items = service.get("volumes").map(Node::children).unwrap_or_default();
     let item = items.into_iter().rfind(|it| it.text_at("target") == Some(mount.target.as_str()));
-    item.and_then(|item| read::flag(item.get(key)?).ok()).unwrap_or(false)
+    read::flag(item?.get(key)?).ok()
 }
 
 /// Whether the file itself puts the replicas on several nodes.

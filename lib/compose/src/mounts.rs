@@ -110,6 +110,9 @@ fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount>
             // These are only checked here, because their effect depends on the other services.
             fields.read(host_paths::SHARED, read::flag);
             fields.read(host_paths::CREATE, read::flag);
+            if fields.read(host_paths::ONE_WRITER, read::flag) {
+                node.refuse("only a named volume can have `x-one-writer: true`: leave the key out");
+            }
         }
         Image => {
             mount.source = read::text(fields.required("source", node)?)?;

@@ -195,6 +195,9 @@ pub(crate) fn replace(
         if let Some(shared) = node.get(host_paths::SHARED) {
             shared.refuse("it is for a path of the servers: write an absolute source");
         }
+        if let Some(key) = node.get(host_paths::ONE_WRITER) {
+            key.refuse("write it under the folder's volume, which is `dir-a` for `./a`");
+        }
         for (inner, place) in data_inside(project, &name) {
             let target = own.join(place);
             let covers = |other: &PathBuf| target.starts_with(other) && !own.starts_with(other);

@@ -23,6 +23,7 @@
 //! * `judge` says whether requests speak against a version, and whether a route fails.
 //! * [`allocator`] chooses subnets, addresses and published ports.
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
+//! * `second_writer` refuses the step from one writer of a volume or a path to two.
 //! * [`together`] says which services share a node, and which node that is.
 //! * [`host_paths`] says whether a stack can have the paths that it binds, and where their data is.
 //! * [`project_copies`] keeps track of what tasks write to project files.
@@ -101,6 +102,7 @@ pub mod quorum;
 pub mod records;
 pub mod requests;
 pub mod rollback;
+mod second_writer;
 pub mod secret;
 pub mod service;
 mod slow_start;

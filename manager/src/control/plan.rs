@@ -175,6 +175,7 @@ fn make_changes(
             return Err(Failure::new(ErrorCode::Unavailable, text));
         }
         let actions = decide(&copy.state)?;
+        requests::service::check_data(&copy.state, &actions, true)?;
         for spec in actions.iter().filter_map(written_spec) {
             let mut own = review::warnings(&copy.state, spec, false);
             own.extend(detours::warnings(&copy.state, spec));
@@ -210,13 +211,12 @@ fn make_changes(
             }
         })?;
     }
-    for CreateService { id, spec } in &request.services {
+    for CreateService { id, spec, .. } in &request.services {
         let made = make(&|state| match state.service_by_name(&spec.name) {
             None => service::creation(state, *id, spec, now),
             Some(stored) => {
                 let mut spec = service::pinned(state, spec, Some(&stored.spec));
                 spec.registry_auth.clone_from(&stored.spec.registry_auth);
-                shoal_rules::together::check_service(state, stored, &spec)?;
                 service::update(state, stored, spec, false, now)
             }
         });

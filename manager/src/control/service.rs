@@ -9,7 +9,7 @@ use shoal_model::control::request::{
 use shoal_model::{Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
 use shoal_rules::Failure;
 use shoal_rules::crashes::Crashes;
-use shoal_rules::requests::service::{change, warnings};
+use shoal_rules::requests::service::{change, check_data, warnings};
 use shoal_rules::service::{creation, live_service, removal};
 use shoal_rules::task::serves;
 use shoal_store::State;
@@ -44,11 +44,12 @@ impl Handler for GetService {
 
 impl Handler for CreateService {
     async fn handle(self, call: Call<'_>) -> Result<ServiceId, Failure> {
-        let Self { id, spec } = self;
+        let Self { id, spec, is_strict } = self;
         let Call { context, state, .. } = call;
         context
             .propose_decided(state, |state| {
                 let actions = creation(state, id, &spec, context.clock.now())?;
+                check_data(state, &actions, is_strict)?;
                 Ok((actions, id))
             })
             .await

@@ -89,7 +89,7 @@ impl World {
 
     async fn create(&self, spec: ServiceSpec) -> Result<ServiceId, RpcError> {
         let spec = Box::new(spec);
-        self.ask(CreateService { id: ID, spec }).await
+        self.ask(CreateService { id: ID, spec, is_strict: false }).await
     }
 
     async fn service(&self) -> ServiceView {
@@ -98,8 +98,14 @@ impl World {
 
     async fn update(&self, spec: ServiceSpec, rollback: bool) -> Result<(), RpcError> {
         let version = self.service().await.service.meta.version;
-        let request =
-            UpdateService { id: ID, version, spec: Box::new(spec), rollback, canary: None };
+        let request = UpdateService {
+            id: ID,
+            version,
+            spec: Box::new(spec),
+            rollback,
+            canary: None,
+            is_strict: false,
+        };
         self.ask(request).await
     }
 
@@ -339,7 +345,14 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
     let request = |label: &str| {
         let mut spec = spec("web");
         spec.labels.insert("l".to_owned(), label.to_owned());
-        UpdateService { id: ID, version, spec: Box::new(spec), rollback: false, canary: None }
+        UpdateService {
+            id: ID,
+            version,
+            spec: Box::new(spec),
+            rollback: false,
+            canary: None,
+            is_strict: false,
+        }
     };
     // Changes of status leave a version good, and never make it good again.
     let report = |message: &str| {
@@ -380,7 +393,11 @@ async fn a_removed_service_is_gone_at_once_and_its_tasks_are_told_to_go() {
     let view = world.store.view();
     assert!(view.tasks().all(|task| task.desired == TaskState::Remove));
     assert_eq!(check_invariants(&view), []);
-    let again = CreateService { id: ServiceId::from_bits(2), spec: Box::new(spec("web")) };
+    let again = CreateService {
+        id: ServiceId::from_bits(2),
+        spec: Box::new(spec("web")),
+        is_strict: false,
+    };
     world.ask(again).await.unwrap();
 }
 

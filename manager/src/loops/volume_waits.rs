@@ -4,7 +4,9 @@
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::volume::{BtrfsSupport, DataSource, Step, declaration};
-use shoal_model::{NodeId, OperationId, Task, TaskId, Timestamp, Volume, VolumeId, fence};
+use shoal_model::{
+    NodeId, OperationId, ServiceMode, Task, TaskId, Timestamp, Volume, VolumeId, fence,
+};
 use shoal_rules::access::Later;
 use shoal_rules::task::{is_on_down_node, longest_fence_timeout};
 use shoal_rules::volumes::changes::{operation, operation_name, set_policy};
@@ -14,13 +16,14 @@ use shoal_rules::volumes::stamps;
 use shoal_rules::{IdSource, Moment};
 use shoal_store::{State, holds_node, slot_of};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
-/// The volumes that the tasks of removed services may still have open. Without a wait for them, a
-/// database that is removed and created again would run twice on the same files.
+/// The volumes that the tasks of removed or stopped services may still have open. Without a wait
+/// for them, a database that is removed and created again would run twice on the same files.
 pub(super) struct RemovedWriters<'a> {
-    /// The name of a service, by the name of the volume or by the path of the host.
-    open: BTreeMap<&'a str, &'a str>,
+    /// A task, by the name of the volume or by the path of the host.
+    open: BTreeMap<&'a Path, &'a Task>,
     /// Until the first of them on a silent node is certain to have stopped.
     pub(super) fence_left: Option<Duration>,
 }
@@ -31,6 +34,9 @@ impl<'a> RemovedWriters<'a> {
         let stopping = state.services_removed().flat_map(|service| {
             state.tasks_by_service(service.id).chain(state.one_offs_of(service.id))
         });
+        let no_replicas = ServiceMode::Replicated { replicas: 0 };
+        let stopped = state.live_services().filter(|service| service.spec.mode == no_replicas);
+        let stopping = stopped.flat_map(|it| state.tasks_by_service(it.id)).chain(stopping);
         let mut found = Self { open: BTreeMap::new(), fence_left: None };
         for task in stopping.filter(|task| holds_node(task)) {
             let Some(node_id) = task.node_id else { continue };
@@ -39,13 +45,13 @@ impl<'a> RemovedWriters<'a> {
             let left = (timeout + fence::MARGIN).saturating_sub(passed);
             let is_fencing = task.on_partition == OnPartition::Stop && !left.is_zero();
             let paths = task.spec.written_paths().filter(|_| answers);
-            found.open.extend(paths.map(|path| (path, task.service_name.as_str())));
+            found.open.extend(paths.map(|path| (Path::new(path), &**task)));
             // A volume on a silent node keeps new tasks waiting by itself, unless it is shared.
             for volume in state
                 .volumes_of(task)
                 .filter(|volume| answers || (is_fencing && volume.is_shared()))
             {
-                found.open.insert(&volume.name, &task.service_name);
+                found.open.insert(Path::new(&volume.name), task);
                 if !answers {
                     found.fence_left =
                         Some(found.fence_left.map_or(left, |fence_left| fence_left.min(left)));
@@ -68,9 +74,15 @@ impl<'a> RemovedWriters<'a> {
             !state.tasks_beside(task).any(|old| old.status.container.is_some() && has(old))
         };
         let mut names = task.spec.named_volumes().chain(task.spec.written_paths()).filter(is_new);
-        let (name, service) = names.find_map(|name| self.open.get_key_value(name))?;
+        let (name, user) = names.find_map(|name| {
+            let user = self.open.get(Path::new(name))?;
+            (user.service_id != task.service_id).then_some((name, *user))
+        })?;
+        let service = &user.service_name;
+        let is_removed = state.service(user.service_id).is_none_or(|it| it.pending_delete);
+        let how = if is_removed { "removed" } else { "stopped" };
         let kind = if name.starts_with('/') { "the path" } else { "volume" };
-        let reason = format!("the removed service `{service}` is still using {kind} `{name}`");
+        let reason = format!("the {how} service `{service}` is still using {kind} `{name}`");
         Some(refusal(reason, "wait until its tasks have stopped".to_owned()))
     }
 }

@@ -225,6 +225,7 @@ async fn create(host: &Host, number: u128) -> Result<(), ErrorCode> {
     let request = CreateService {
         id: ServiceId::from_bits(number),
         spec: service(&format!("service-{number}")),
+        is_strict: false,
     };
     host.ask(request).await.map(|_| ())
 }
@@ -236,7 +237,11 @@ async fn followers_pass_requests_on_and_the_leader_may_be_demoted() {
         create(host, number).await.unwrap();
         // A repeated request is the same service; another one of that id is refused.
         create(host, number).await.unwrap();
-        let request = CreateService { id: ServiceId::from_bits(number), spec: service("other") };
+        let request = CreateService {
+            id: ServiceId::from_bits(number),
+            spec: service("other"),
+            is_strict: false,
+        };
         assert_eq!(host.ask(request).await, Err(ErrorCode::AlreadyExists));
     }
     let demoted = hosts[0].node_id();

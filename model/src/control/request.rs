@@ -142,6 +142,9 @@ requests! {
         /// The caller chooses the id, so that a repeated request creates only one service.
         id: ServiceId,
         spec: Box<ServiceSpec>,
+        /// A second writer is refused also where Docker's clients only get a warning.
+        #[serde(default, with = "Added::<10, 240>")]
+        is_strict: bool,
     } -> ServiceId;
     UpdateService {
         id: ServiceId,
@@ -153,6 +156,9 @@ requests! {
         rollback: bool,
         /// Try the spec on this percentage of the requests, and replace no task yet.
         canary: Option<u8>,
+        /// As in [`CreateService`].
+        #[serde(default, with = "Added::<10, 241>")]
+        is_strict: bool,
     } -> ();
     /// Remove a service and its tasks.
     RemoveService(ServiceId) -> ();

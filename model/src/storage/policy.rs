@@ -38,7 +38,8 @@ pub struct VolumePolicy {
     #[serde(default, with = "Setting::<9, 60>")]
     pub one_writer: bool,
     /// What a service's declaration turns off. Whatever else it leaves out stays as the volume has
-    /// it. A volume's own policy has nothing here.
+    /// it. A volume's own policy can only have [`Protection::OneWriter`] here, which says that its
+    /// data is for sharing.
     #[serde(default, with = "Setting::<9, 61>")]
     pub off: BTreeSet<Protection>,
 }

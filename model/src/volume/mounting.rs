@@ -47,6 +47,11 @@ impl TaskSpec {
         })
     }
 
+    /// Whether that is one of its [`Self::written_paths`], however it is spelled.
+    pub fn writes_path(&self, path: &str) -> bool {
+        self.written_paths().any(|own| Path::new(own) == Path::new(path))
+    }
+
     /// The named volume of which an image's `VOLUME` at `path` would cover a part, and the place of
     /// that part in the volume. A mount of the spec at that very path replaces the image's volume,
     /// so there is none then.

@@ -69,7 +69,7 @@ services:
     image: busybox
     command: [sh, -c, 'echo started; while sleep 0.5; do wget -qO- http://web/hostname || echo failed; done >>/out/overlay 2>&1']
     stop_signal: SIGKILL
-    volumes: ["$PWD/out:/out"]
+    volumes: [{type: bind, source: "$PWD/out", target: /out, x-one-writer: false}]
     deploy: {mode: global, placement: *workers}
 END
     shoal stack deploy -c shop.yaml shop

@@ -38,6 +38,7 @@ fn write_many(test: &TestCluster, host: &str) {
             let request = ControlRequest::from(CreateService {
                 id: ServiceId::from_bits(u128::from(number)),
                 spec: Box::new(spec),
+                is_strict: false,
             });
             let deadline = Duration::from_secs(5);
             let expect = Expect::AnyManager;

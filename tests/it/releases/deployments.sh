@@ -7,7 +7,8 @@ set -e
 write_shop() {
     mkdir -p out
     cat >compose.yaml <<END
-x-quick: &quick {image: busybox, stop_signal: SIGKILL, volumes: ["$PWD/out:/out"], environment: {V: \$V}}
+x-quick: &quick {image: busybox, stop_signal: SIGKILL, environment: {V: \$V},
+  volumes: [{type: bind, source: "$PWD/out", target: /out, x-one-writer: false}]}
 services:
   migrate:
     <<: *quick

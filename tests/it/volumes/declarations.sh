@@ -52,8 +52,13 @@ renaming() {
 
 one_writer() {
     local mount=source=shop_data,target=/data
-    soon has 'second writer' shoal svc create --plan --name more --mount $mount busybox sleep 999
-    has 'several tasks' shoal svc update --plan --replicas 2 shop_postgres
+    soon refused 'second writer' shoal svc create --plan --name more --mount $mount busybox sleep 999
+    refused 'second writer' shoal svc create --name more --mode global --mount $mount busybox sleep 999
+    refused 'shoal volume update --one-writer=false shop_data' shoal svc scale shop_postgres=2
+    shop other 'name: shop_data'
+    refused 'x-one-writer: false' deploy -c other.yaml second
+    shoal volume update --one-writer=false shop_data
+    lacks 'several tasks' shoal svc update --plan --replicas 2 shop_postgres
     shoal volume update --one-writer shop_data
     refused 'only one writer' create more --mount $mount busybox sleep 999
     refused 'only one writer' create more --mode global --mount $mount busybox sleep 999

@@ -33,7 +33,11 @@ END
     docker service scale -d shop_web=3
     soon is 'photo photo photo' on worker1 within shop_web cat /files/upload
     refused '`x-one-writer: false`' docker service scale -d shop_db=2
-    has 'will write the same path `/srv/scans`' shoal svc update --plan --replicas 2 shop_scan
+    refused 'would write the path `/srv/scans`' shoal svc scale shop_scan=2
+    echo "services: {scan: {$idle, volumes: [{type: bind, source: /srv/scans/, target: /scans}]}}" >second.yaml
+    refused 'beside `shop_scan`' shoal stack deploy --resolve-image never -c second.yaml second
+    sed -i 's|target: /scans|&, x-one-writer: false|' second.yaml
+    shoal stack deploy --plan --resolve-image never -c second.yaml second
     refused "can't take all" update --constraint-add node.role==manager shop_db
     refused 'node `manager1`' shoal volume move shop_rows manager1
     shoal stack rm shop

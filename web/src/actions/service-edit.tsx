@@ -14,7 +14,7 @@ export type Edit = (spec: ServiceSpec) => void;
 
 /** `result` completes a sentence that begins with the service's name. */
 export async function change({ ID, Spec }: Service, edit: Edit, result: string, query = {}) {
-  const warnings = await changeSpec(`/services/${ID}`, edit, query);
+  const warnings = await changeSpec(`/services/${ID}`, edit, { ...query, shoalStrict: "true" });
   return { text: `\`${Spec.Name}\` ${result}.`, warnings };
 }
 

@@ -203,7 +203,16 @@ function copiesOutcome(before: Volume, report: Report) {
   });
 }
 
-export const setSharing = (volume: Volume): Action<"oneWriter" | "apart"> => ({
+type Sharing = Record<"oneWriter" | "shared" | "apart", string>;
+
+/** The limit of one writer wins over the word that the data is for sharing. */
+const sharingPolicy = ({ oneWriter, shared, apart }: Sharing) => ({
+  OneWriter: !!oneWriter,
+  Off: shared && !oneWriter ? ["one-writer" as const] : [],
+  Apart: !!apart,
+});
+
+export const setSharing = (volume: Volume): Action<keyof Sharing> => ({
   verb: "Change",
   object: `how tasks use ${volume.Name}`,
   needs: toChangeVolume(volume),
@@ -213,6 +222,11 @@ export const setSharing = (volume: Volume): Action<"oneWriter" | "apart"> => ({
       type: "checkbox",
       initial: volume.Policy.OneWriter ? "on" : "",
     },
+    shared: {
+      label: "Or let it get further writers, as suits uploads",
+      type: "checkbox",
+      initial: volume.Policy.Off?.includes("one-writer") ? "on" : "",
+    },
     apart: {
       label:
         "Back it up and restore it apart from the task's other volumes, as suits dumps or a cache. Without copies of its own, it is empty after their failover",
@@ -220,22 +234,23 @@ export const setSharing = (volume: Volume): Action<"oneWriter" | "apart"> => ({
       initial: volume.Policy.Apart ? "on" : "",
     },
   },
-  command: ({ oneWriter, apart }) => [
-    ...["volume", "update", `--one-writer=${!!oneWriter}`, `--apart=${!!apart}`],
+  command: ({ oneWriter, shared, apart }) => [
+    ...["volume", "update", `--apart=${!!apart}`],
+    (oneWriter || shared) && `--one-writer=${!!oneWriter}`,
     argument(volume),
   ],
-  preview: ({ oneWriter, apart }) => (
+  preview: (values) => (
     <>
       <Review
         volume={volume}
-        policy={{ ...volume.Policy, OneWriter: !!oneWriter, Apart: !!apart }}
+        policy={{ ...volume.Policy, ...sharingPolicy(values) }}
       />
       {volume.Declared.OneWriter && <Declared volume={volume} name="x-one-writer" />}
       {volume.Declared.Apart && <Declared volume={volume} name="x-apart" />}
     </>
   ),
-  async run({ oneWriter, apart }) {
-    await changePolicy(volume, (it) => ({ ...it, OneWriter: !!oneWriter, Apart: !!apart }));
+  async run(values) {
+    await changePolicy(volume, (it) => ({ ...it, ...sharingPolicy(values) }));
     return `The settings of \`${volume.Name}\` are changed.`;
   },
 });

@@ -356,7 +356,8 @@ pub(crate) struct CopyFlags {
     /// Without copies of its own, it is empty after their failover
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) apart: Option<bool>,
-    /// Refuse a second task or container that would write it, as a database needs
+    /// Refuse a second task or container that would write it, as a database needs. `false` says
+    /// that its data is for sharing
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) one_writer: Option<bool>,
 }

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::network::Network;
 use shoal_wire::docker::service::{Service, ServiceCreated, ServiceSpec, UpdateState};
-use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
+use shoal_wire::docker::settings::{AS_FIELDS, CANARY, STRICT};
 use shoal_wire::docker::value::Updated;
 use shoal_wire::v1::plan::PlanRequest;
 use shoal_wire::v1::service::SteerAction;
@@ -117,6 +117,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     }
     let answer = client
         .post(&["services", "create"])
+        .query(&[(STRICT, true)])
         .body(&spec)
         .registry_auth(auth)
         .json::<ServiceCreated>()
@@ -313,6 +314,7 @@ async fn send(
         ("version", version),
         ("rollback", how.rollback.then_some("previous")),
         (CANARY, how.canary),
+        (STRICT, true),
     );
     let answer = client
         .post(&["services", name, "update"])

@@ -7,14 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The label of a rule is this, and the target of its mount.
 const LABEL_PREFIX: &str = "shoal.bind.";
 const CREATE: &str = ",create";
+const MANY_WRITERS: &str = ",many-writers";
 
 const RULE: Form<BindRule> = Form {
-    expected: "none, one, each or shared, and perhaps `,create` after it",
+    expected: "none, one, each or shared, and perhaps `,create` and then `,many-writers` after it",
     parse: |text| {
+        let many_writers = text.ends_with(MANY_WRITERS);
+        let text = text.strip_suffix(MANY_WRITERS).unwrap_or(text);
         let data = text.strip_suffix(CREATE).unwrap_or(text).parse().ok()?;
-        Some(BindRule { data, create: text.ends_with(CREATE) })
+        Some(BindRule { data, create: text.ends_with(CREATE), many_writers })
     },
-    show: |rule| format!("{}{}", rule.data, if rule.create { CREATE } else { "" }),
+    show: |rule| {
+        let create = if rule.create { CREATE } else { "" };
+        format!("{}{create}{}", rule.data, if rule.many_writers { MANY_WRITERS } else { "" })
+    },
 };
 
 words! {
@@ -28,6 +34,8 @@ objects! {
     pub struct BindRule { data: BindData } omitempty {
         /// The first deployment of the service in a stack makes the source, if no node has it.
         create: bool,
+        /// The data is for sharing, so it may get a second writer.
+        many_writers: bool,
     }
 }
 

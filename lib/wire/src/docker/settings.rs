@@ -24,6 +24,10 @@ pub const AS_FIELDS: &str = "shoalFields";
 /// spec is tried.
 pub const CANARY: &str = "shoalCanary";
 
+/// A parameter of the routes that create and update a service. With it, a second writer of data is
+/// refused also where Docker's clients only get a warning.
+pub const STRICT: &str = "shoalStrict";
+
 words! {
     /// What a node does with a service's tasks while it has no contact to the managers.
     pub enum OnPartition { Keep = "keep", Stop = "stop" }

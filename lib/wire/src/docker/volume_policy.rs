@@ -57,8 +57,9 @@ objects! {
         apart: bool,
         /// No second task or container may write it while one does.
         one_writer: bool,
-        /// Only in the spec of a service: what the volume is to lose. It keeps whatever else the
-        /// spec leaves out.
+        /// In the spec of a service: what the volume is to lose. It keeps whatever else the spec
+        /// leaves out. `one-writer` says that the data is for sharing, and is the only value that a
+        /// volume's own policy can have.
         off: BTreeSet<Protection>,
         snapshots: Option<SnapshotPolicy>,
     }

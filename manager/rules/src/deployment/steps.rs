@@ -18,6 +18,7 @@ use shoal_model::{
     Labels, NetworkId, Secret, SecretId, Service, ServiceId, ServiceSpec, StackId, Timestamp,
 };
 use shoal_store::State;
+use std::path::Path;
 
 /// The writes of one step, or why it is refused.
 pub type Decision = Result<Vec<StoreAction>, Failure>;
@@ -373,13 +374,13 @@ pub fn is_in_the_way(state: &State, old: &Service, new: &ServiceSpec) -> bool {
 }
 
 /// The names of the volumes and the paths of the host that the tasks may write to.
-fn written_data(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+fn written_data(spec: &ServiceSpec) -> impl Iterator<Item = &Path> {
     let mounts = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
     let paths = mounts.filter_map(|mount| match &mount.kind {
         MountKind::Bind { source, .. } => Some(source.as_str()),
         MountKind::Volume { .. } | MountKind::Tmpfs { .. } => None,
     });
-    paths.chain(spec.task.named_volumes())
+    paths.chain(spec.task.named_volumes()).map(Path::new)
 }
 
 fn absent(kind: &str, name: &str) -> Failure {

@@ -333,7 +333,7 @@ fn specs<'a>(items: &[&'a Item]) -> impl Iterator<Item = &'a ServiceSpec> {
 }
 
 /// A node that is down or drained counts too, because it may have the data.
-fn eligible(state: &State, spec: &ServiceSpec) -> BTreeSet<NodeId> {
+pub(crate) fn eligible(state: &State, spec: &ServiceSpec) -> BTreeSet<NodeId> {
     let placement = &spec.task.placement;
     let constraints = constraint::parse(&placement.constraints).unwrap_or_default();
     let nodes = state.nodes().filter(|node| {

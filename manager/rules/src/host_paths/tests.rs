@@ -139,7 +139,9 @@ fn binding(name: &str, source: &str, data: BindData) -> ServiceSpec {
         read_only: false,
         options: Default::default(),
     });
-    spec.task.binds.insert("/data".to_owned(), BindRule { data, is_made_once: true });
+    spec.task
+        .binds
+        .insert("/data".to_owned(), BindRule { data, is_made_once: true, has_many_writers: false });
     spec
 }
 

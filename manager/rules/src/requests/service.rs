@@ -1,7 +1,8 @@
 //! Updating a service, and the warnings about a new spec.
 
 use crate::deployment::dialect;
-use crate::service::{live_service, pinned, previous_spec, try_out, update};
+use crate::second_writer::SpecChange;
+use crate::service::{live_service, pinned, previous_spec, try_out, update, written_specs};
 use crate::volumes::review;
 use crate::{Failure, detours, guards, labels, together, validate};
 use shoal_model::command::StoreAction;
@@ -44,14 +45,25 @@ pub fn change(
     }
     if !rollback {
         dialect::check_update(state, stored, &wanted)?;
-        together::check_service(state, stored, &wanted)?;
     }
-    match (rollback, canary) {
+    let actions = match (rollback, canary) {
         (false, None) => update(state, stored, wanted, false, now),
         (false, Some(percent)) => try_out(state, stored, wanted, percent, now),
         (true, None) => update(state, stored, previous_spec(stored)?, true, now),
         (true, Some(_)) => Err(Failure::invalid("a rollback can't have a canary")),
-    }
+    }?;
+    check_data(state, &actions, request.is_strict)?;
+    Ok(actions)
+}
+
+/// Refuses the writes of a request about single services if they add a second writer, or keep
+/// services that share data from one node. `is_strict` is as in [`UpdateService`].
+pub fn check_data(state: &State, actions: &[StoreAction], is_strict: bool) -> Result<(), Failure> {
+    written_specs(actions).try_for_each(|spec| {
+        SpecChange::of(state, spec).check(is_strict)?;
+        let stored = state.service_by_name(&spec.name);
+        stored.map_or(Ok(()), |stored| together::check_service(state, stored, spec))
+    })
 }
 
 /// What the user should know before the spec is written.
@@ -67,6 +79,7 @@ pub fn warnings(state: &State, request: &ReviewService) -> Vec<String> {
         warnings.extend(guards::services::warnings(state, &request.spec, &BTreeSet::new()));
     }
     warnings.extend(review::warnings(state, &spec, request.rollback));
+    warnings.extend(SpecChange::of(state, &spec).path_warnings());
     warnings.extend(detours::warnings(state, &spec));
     warnings.extend(crate::rollback::withheld_data_warnings(state, &spec));
     warnings.extend(labels::review(state, &spec));

@@ -3,6 +3,7 @@
 use crate::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
 use crate::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
 use crate::deployment::{binds, canary, dialect, passwords, project_paths, reversal};
+use crate::second_writer::SpecChange;
 use crate::volumes::writers;
 use crate::{Failure, images, labels, preview, rollback, service, together};
 use shoal_model::cluster::Redacted;
@@ -302,6 +303,7 @@ pub fn trial(
         Ok(())
     })?;
     prune(copy, None)?;
+    check_writers(&at_start, copy.state(), &stack.deployment)?;
     outcome.together = together::check_stack(&at_start, copy.state(), steps.name)?;
     // Beside a canary, a service with data waits for the promotion.
     if stack.deployment.options.canary.is_none() {
@@ -312,6 +314,13 @@ pub fn trial(
     // A router may use a middleware of a service that is released after its own.
     outcome.warnings.extend(labels::warnings(at_start.translation(), copy.state().translation()));
     Ok(outcome)
+}
+
+/// Refuses a version that adds a second writer. Its trial has turned `before` into `after`.
+fn check_writers(before: &State, after: &State, deployment: &Deployment) -> Result<(), Failure> {
+    let services = deployment.members.iter().filter_map(|it| after.service_by_name(&it.name));
+    let specs = services.map(|service| &service.spec).collect();
+    SpecChange { state: before, specs, pruned: &deployment.obsolete }.check(true)
 }
 
 /// Refuses a spec that takes over the volume of a service which the version leaves out and does not

@@ -1,6 +1,7 @@
 //! Pausing, resuming and aborting a service's update, returning to an earlier version, and running
 //! a job now.
 
+use super::service::check_data;
 use crate::service::{live_service, pinned, update, written};
 use crate::volumes::protection::for_rollback;
 use crate::{Failure, canary};
@@ -141,7 +142,11 @@ fn restore(
         }
     }
     match for_rollback(state, &spec) == stored.spec {
-        false => update(state, stored, spec, true, now),
+        false => {
+            let actions = update(state, stored, spec, true, now)?;
+            check_data(state, &actions, true)?;
+            Ok(actions)
+        }
         true if repeated => Ok(Vec::new()),
         true if spec != stored.spec => Err(Failure::precondition(format!(
             "version {} of service `{}` differs only in the settings of its volumes, which a rollback does \

@@ -15,7 +15,7 @@ use shoal_model::error::ReportedError;
 use shoal_model::sentence;
 use shoal_model::sentence::Sentence;
 use shoal_model::volume::credentials::Credentials;
-use shoal_model::volume::{Layout, Step};
+use shoal_model::volume::{Layout, Protection, Step};
 use shoal_model::{Timestamp, Volume, VolumeId};
 use shoal_store::State;
 
@@ -69,9 +69,9 @@ pub fn policy_change(
         return Err(Failure::out_of_date("volume", &stored.name));
     }
     validate::volume_policy("Policy", policy)?;
-    if !policy.off.is_empty() {
+    if policy.off.iter().any(|part| *part != Protection::OneWriter) {
         return Err(Failure::invalid(
-            "`Policy.Off`: it is for the specs of services: leave the setting out",
+            "`Policy.Off`: all but `one-writer` is for the specs of services: leave the setting out",
         ));
     }
     if policy.one_writer && !stored.policy.one_writer {

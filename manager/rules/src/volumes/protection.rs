@@ -59,6 +59,9 @@ pub fn followed(policy: &VolumePolicy, before: &VolumePolicy, now: &VolumePolicy
             part.copy(policy, &mut next);
         }
     }
+    if next.one_writer {
+        next.off.remove(&Protection::OneWriter);
+    }
     if ![Snapshots::Unset, before.snapshots].contains(&now.snapshots) {
         next.snapshots = now.snapshots;
     }

@@ -22,7 +22,6 @@ pub(crate) fn warnings_in_file(
         nested::update_warning(state, spec)
             .or_else(|| super::anonymous::update_warning(state, spec)),
     );
-    warnings.extend(writers::path_warnings(state, spec));
     if spec.task.named_volumes().next().is_some() {
         warnings.extend(writers::warnings(state, spec, in_file));
         warnings.extend(taken_names(state, spec));

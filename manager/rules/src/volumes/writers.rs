@@ -1,11 +1,9 @@
-//! Who writes a volume, by the specs of services. Two programs on the files of one database destroy
-//! it, but sharing uploads is fine. So a second writer gets a warning, and is refused only where it
-//! is known to be a mistake. Pure.
+//! The limit of one writer that a user can set on a volume, and the warnings about the writers that
+//! `second_writer` lets pass. Pure.
 //!
 //! `store::writers` keeps a volume to its one writer where tasks are assigned.
 
 use super::protection::mount_name;
-use crate::together::linking_volumes;
 use shoal_model::placement::AffinityKind;
 use shoal_model::volume::Protection;
 use shoal_model::{Service, ServiceMode, ServiceSpec, Volume};
@@ -31,13 +29,6 @@ pub enum SecondWriter {
          mount it read-only in all but one, or remove the other service first"
     )]
     Service { name: String, services: String },
-    #[error(
-        "several tasks of service `{service}` would write the one volume `{name}`. That suits uploads, but \
-         destroys a database. If it is safe, write `x-one-writer: false` under the volume (`dir-a` for a \
-         folder `./a`) and deploy again; \
-         otherwise run one replica, or give each its own volume with `{{{{.Task.Slot}}}}` in the name"
-    )]
-    Unconfirmed { name: String, service: String },
 }
 
 /// Checks that a service with this `spec` adds no writer to a volume that has one writer, and that
@@ -56,28 +47,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), SecondWrite
             check_alone(name, &writers)?;
         }
     }
-    let was_so = |name: &str| {
-        before.is_some_and(|before| written_by_replicas(state, before).any(|own| own == name))
-    };
-    match written_by_replicas(state, spec)
-        .find(|name| !expects_many_writers(spec, name) && !was_so(name))
-    {
-        Some(name) => {
-            Err(SecondWriter::Unconfirmed { name: name.to_owned(), service: spec.name.clone() })
-        }
-        None => Ok(()),
-    }
-}
-
-/// The volumes that several replicas are certain to write together, now or once the autoscaler has
-/// added some.
-fn written_by_replicas<'a>(
-    state: &'a State,
-    spec: &'a ServiceSpec,
-) -> impl Iterator<Item = &'a str> {
-    let may_grow = spec.autoscale.is_some_and(|range| range.max > 1);
-    linking_volumes(state, spec)
-        .filter(move |name| shares_among_tasks(spec, name) || (may_grow && spec.task.writes(name)))
+    Ok(())
 }
 
 /// Checks that the volume could be given one writer now.
@@ -124,7 +94,8 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec, in_file: &[&str]) -> V
     let before = present_spec(state, spec);
     let service = &spec.name;
     let mut warnings = Vec::new();
-    for name in spec.task.written_volumes().filter(|name| !expects_many_writers(spec, name)) {
+    for name in spec.task.written_volumes().filter(|name| !expects_many_writers(state, spec, name))
+    {
         let by_spec = other_writers(state, spec, name).into_iter().map(|other| other.name.as_str());
         let others: BTreeSet<_> = by_spec
             .chain(running_writers(state, spec, name))
@@ -148,26 +119,6 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec, in_file: &[&str]) -> V
     warnings
 }
 
-/// Names each path of the host that replicas on one node begin to write together.
-pub(crate) fn path_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    let known = present_spec(state, spec).map(paths_of_replicas).unwrap_or_default();
-    let warning = |path: &&str| {
-        format!(
-            "several tasks of `{}` will write the same path `{path}`. That suits shared files, but \
-             destroys a database: `{{{{.Task.Slot}}}}` in the path gives each its own folder",
-            spec.name
-        )
-    };
-    paths_of_replicas(spec).difference(&known).map(warning).collect()
-}
-
-fn paths_of_replicas(spec: &ServiceSpec) -> BTreeSet<&str> {
-    let has_several = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })
-        || spec.autoscale.is_some_and(|range| range.max > 1);
-    let is_written = |path: &&str| spec.task.written_paths().any(|own| own == *path);
-    spec.task.linking_paths().filter(|path| has_several && is_written(path)).collect()
-}
-
 /// A volume that the tasks of `service` write beside those of an older service, and that service.
 pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a Volume, &'a Service)> {
     service.spec.task.written_volumes().next()?;
@@ -177,7 +128,7 @@ pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a Volu
     let ids: BTreeSet<_> = written.map(|used| used.volume_id).collect();
     ids.into_iter().filter_map(|id| state.volume(id)).find_map(|volume| {
         mount_name(&service.spec, volume)
-            .filter(|name| !expects_many_writers(&service.spec, name))?;
+            .filter(|name| !expects_many_writers(state, &service.spec, name))?;
         let replicas = state.volume_tasks(volume.id).filter(|task| task.one_off.is_none());
         let writing = replicas.filter(|task| task.spec.writes(&volume.name));
         let mut others = writing.filter_map(|task| state.service(task.service_id));
@@ -216,10 +167,12 @@ pub(crate) fn taken_volume<'a>(
 
 /// Like [`taken_volume`], for the paths of the host.
 pub(crate) fn taken_paths<'a>(state: &State, old: &Service, spec: &'a ServiceSpec) -> Vec<&'a str> {
-    let has = |spec: &ServiceSpec, path: &str| spec.task.written_paths().any(|own| own == path);
     let before = present_spec(state, spec);
-    let is_new = |path: &str| !before.is_some_and(|before| has(before, path));
-    spec.task.written_paths().filter(|path| has(&old.spec, path) && is_new(path)).collect()
+    let is_new = |path: &str| !before.is_some_and(|before| before.task.writes_path(path));
+    spec.task
+        .written_paths()
+        .filter(|path| old.spec.task.writes_path(path) && is_new(path))
+        .collect()
 }
 
 fn present_spec<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
@@ -261,11 +214,17 @@ fn starts_sharing(before: Option<&ServiceSpec>, spec: &ServiceSpec, name: &str) 
 
 /// Whether two tasks of the service may write the same volume at once. An update never makes them:
 /// with a volume it stops the old task first.
-fn shares_among_tasks(spec: &ServiceSpec, name: &str) -> bool {
-    if !spec.task.writes(name) || name.contains(".Task.") {
+pub(crate) fn shares_among_tasks(spec: &ServiceSpec, name: &str) -> bool {
+    let is_shared = spec.task.mount_of(name).is_some_and(|mount| mount.is_shared(&[]));
+    spec.task.writes(name) && tasks_may_meet(spec, name, is_shared)
+}
+
+/// Whether two tasks of the service may have the same volume or path at once. `is_shared`: every
+/// node reaches the same files by it.
+pub(crate) fn tasks_may_meet(spec: &ServiceSpec, source: &str, is_shared: bool) -> bool {
+    if source.contains(".Task.") {
         return false;
     }
-    let is_shared = spec.task.mount_of(name).is_some_and(|mount| mount.is_shared(&[]));
     let keeps_apart = spec.affinities.iter().any(|rule| {
         rule.kind == AffinityKind::Apart && rule.service == spec.name && !rule.is_preference
     });
@@ -279,7 +238,8 @@ fn shares_among_tasks(spec: &ServiceSpec, name: &str) -> bool {
     }
 }
 
-fn is_per_service(name: &str) -> bool {
+/// Whether a placeholder in the name or the path gives each service its own data.
+pub(crate) fn is_per_service(name: &str) -> bool {
     PER_SERVICE.iter().any(|placeholder| name.contains(placeholder))
 }
 
@@ -288,9 +248,9 @@ fn declares_one_writer(spec: &ServiceSpec, name: &str) -> bool {
 }
 
 /// Whether the user has said that the volume is for sharing.
-fn expects_many_writers(spec: &ServiceSpec, name: &str) -> bool {
-    let is_off = spec.volumes.get(name).is_some_and(|own| own.off.contains(&Protection::OneWriter));
-    is_off
+pub(crate) fn expects_many_writers(state: &State, spec: &ServiceSpec, name: &str) -> bool {
+    let by_command = state.volumes().filter(|it| it.name == name).map(|volume| &volume.policy);
+    by_command.chain(spec.volumes.get(name)).any(|it| it.off.contains(&Protection::OneWriter))
         || spec
             .task
             .mount_of(name)

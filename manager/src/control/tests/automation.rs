@@ -212,7 +212,14 @@ async fn the_autoscalers_count_makes_no_version_and_outlasts_updates_and_rollbac
     let spec = Box::new(second);
     setup
         .world
-        .ask(UpdateService { id: ID, version, spec, rollback: false, canary: None })
+        .ask(UpdateService {
+            id: ID,
+            version,
+            spec,
+            rollback: false,
+            canary: None,
+            is_strict: false,
+        })
         .await
         .unwrap();
     assert_eq!(setup.service().spec, scaled.spec);
@@ -417,7 +424,7 @@ async fn a_deployers_tag_is_followed_only_to_an_allowed_image_and_in_an_open_sta
     let agent = ServiceId::from_bits(2);
     let mut spec = Box::new(ServiceSpec { name: "agent".to_owned(), follow_image_s: None, ..own });
     spec.task.container.privileged = true;
-    world.ask(CreateService { id: agent, spec }).await.unwrap();
+    world.ask(CreateService { id: agent, spec, is_strict: false }).await.unwrap();
     let (stacks, allow) =
         ("shop".parse().unwrap(), vec![Allowed::Image("reg.test/web".to_owned())]);
     world.ask(ChangeAllowance { stacks, allow, disallow: Vec::new() }).await.unwrap();

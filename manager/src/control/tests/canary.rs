@@ -22,7 +22,16 @@ fn shop(version: u32) -> ServiceSpec {
 async fn try_out(world: &World, spec: ServiceSpec, percent: u8) -> Result<(), RpcError> {
     let version = world.service().await.service.meta.version;
     let spec = Box::new(spec);
-    world.ask(UpdateService { id: ID, version, spec, rollback: false, canary: Some(percent) }).await
+    world
+        .ask(UpdateService {
+            id: ID,
+            version,
+            spec,
+            rollback: false,
+            canary: Some(percent),
+            is_strict: false,
+        })
+        .await
 }
 
 async fn with_service(spec: ServiceSpec) -> World {

@@ -49,7 +49,7 @@ async fn add(world: &World, number: u128, name: &str, rule: &str, more: &[(&str,
         spec.labels.insert(format!("traefik.{key}"), (*value).to_owned());
     }
     let id = ServiceId::from_bits(number);
-    world.ask(CreateService { id, spec: Box::new(spec) }).await.unwrap();
+    world.ask(CreateService { id, spec: Box::new(spec), is_strict: false }).await.unwrap();
 }
 
 async fn update(world: &World, change: fn(&mut ClusterSpec)) {

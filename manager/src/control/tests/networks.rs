@@ -231,7 +231,8 @@ async fn services_get_a_virtual_address_and_ports_and_keep_them() {
     assert_eq!(second.ports[0], first.ports[0]);
     let mut other = spec("other");
     other.endpoint.ports.push(web.endpoint.ports[1].clone());
-    let request = CreateService { id: ServiceId::from_bits(2), spec: Box::new(other) };
+    let request =
+        CreateService { id: ServiceId::from_bits(2), spec: Box::new(other), is_strict: false };
     refused(
         world.ask(request).await,
         ErrorCode::AlreadyExists,
@@ -400,7 +401,7 @@ async fn a_leader_that_stops_sends_who_asks_through_another_manager_to_the_next_
         user: None,
         credential: None,
         repeated: false,
-        request: CreateService { id: ID, spec: Box::new(spec("web")) }.into(),
+        request: CreateService { id: ID, spec: Box::new(spec("web")), is_strict: false }.into(),
     };
     refused(
         world.api.answer_forwarded(NodeId::from_bits(1), request).await,
@@ -439,7 +440,7 @@ async fn a_hundred_services_that_are_created_at_once_all_get_an_address() {
     let world = World::with_network().await;
     let create = |number| {
         let spec = Box::new(in_network(&format!("s{number}"), BACKEND));
-        world.ask(CreateService { id: ServiceId::from_bits(number), spec })
+        world.ask(CreateService { id: ServiceId::from_bits(number), spec, is_strict: false })
     };
     futures_util::future::try_join_all((1..=100).map(create)).await.unwrap();
     assert_eq!(check_invariants(&world.store.view()), []);

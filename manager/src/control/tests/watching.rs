@@ -31,7 +31,7 @@ async fn round(events: &mut Events) -> (String, Version) {
 async fn create(world: &World, bits: u128, name: &str) {
     let id = ServiceId::from_bits(bits);
     let spec = Box::new(spec(name));
-    world.ask(CreateService { id, spec }).await.unwrap();
+    world.ask(CreateService { id, spec, is_strict: false }).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -462,7 +462,8 @@ fn wrong_settings_are_refused_with_the_way_out() {
         set(&mut spec, &[option]);
         let id = service.id;
         let version = service.meta.version;
-        let request = UpdateService { id, version, spec, rollback: false, canary: None };
+        let request =
+            UpdateService { id, version, spec, rollback: false, canary: None, is_strict: false };
         let refused = ask(&world, &[], request).unwrap_err();
         assert!(refused.message.contains(text), "{refused}");
     }

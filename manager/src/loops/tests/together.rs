@@ -99,6 +99,7 @@ fn scaling_meets_the_rules_of_a_deployment() {
             spec,
             rollback: false,
             canary: None,
+            is_strict: false,
         };
         let answer =
             requests::service::change(&world.state, &request, false, &|_| true, world.wall());

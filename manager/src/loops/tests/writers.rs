@@ -42,3 +42,17 @@ fn a_global_service_waits_for_the_writer_of_a_removed_one() {
          containers 1",
     );
 }
+
+#[test]
+fn a_successor_waits_for_a_writer_that_is_scaled_to_zero() {
+    check(
+        "node a
+         service db 1 volume=data
+         stuck a
+         scale db 0
+         service postgres 1 volume=data
+         refused postgres.1 the stopped service `db` is still using volume `data`
+         unstuck a
+         = postgres.1@a",
+    );
+}

@@ -135,11 +135,13 @@ pub(super) fn write_affinities(spec: &ServiceSpec, kind: AffinityKind) -> Vec<Wi
 }
 
 fn read_bind_rule((target, rule): (String, WireBindRule)) -> (String, BindRule) {
-    (target, BindRule { data: rule.data.mirror(), is_made_once: rule.create })
+    let WireBindRule { data, create: is_made_once, many_writers: has_many_writers } = rule;
+    (target, BindRule { data: data.mirror(), is_made_once, has_many_writers })
 }
 
 fn write_bind_rule((target, rule): (&String, &BindRule)) -> (String, WireBindRule) {
-    (target.clone(), WireBindRule { data: rule.data.mirror(), create: rule.is_made_once })
+    let BindRule { data, is_made_once: create, has_many_writers: many_writers } = *rule;
+    (target.clone(), WireBindRule { data: data.mirror(), create, many_writers })
 }
 
 fn read_schedule(settings: &ServiceSettings, at: &BodyPath) -> ApiResult<Option<Schedule>> {

@@ -224,7 +224,7 @@ impl State {
                 let service = self.services.get(&id).ok_or_else(none)?;
                 ControlResponse::Service(Box::new(view(service)))
             }
-            ControlRequest::CreateService(CreateService { id, spec }) => {
+            ControlRequest::CreateService(CreateService { id, spec, .. }) => {
                 let service = Service { meta: self.next(), ..testing::service(id, *spec) };
                 self.services.insert(id, service);
                 ControlResponse::ServiceCreated(id)

@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::volumes;
-use shoal_wire::docker::volume_policy::{CopyPolicy, SnapshotPolicy, VolumePolicy};
+use shoal_wire::docker::volume_policy::{CopyPolicy, Protection, SnapshotPolicy, VolumePolicy};
 use shoal_wire::v1::volume::{HolderState, Layout, Volume};
 use std::time::{Duration, Instant};
 
@@ -76,7 +76,10 @@ fn tell_layout(volume: &Volume) -> Result<()> {
 
 fn set(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<()> {
     policy.apart = flags.apart.unwrap_or(policy.apart);
-    policy.one_writer = flags.one_writer.unwrap_or(policy.one_writer);
+    if let Some(has_one) = flags.one_writer {
+        policy.one_writer = has_one;
+        policy.off = (!has_one).then_some(Protection::OneWriter).into_iter().collect();
+    }
     let others = [
         ("copy-every", "every", &flags.copy_every),
         ("bandwidth", "bandwidth", &flags.bandwidth),

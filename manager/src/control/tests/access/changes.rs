@@ -339,7 +339,14 @@ pub(super) fn update(
     let stored = state.service(id).unwrap();
     let mut spec = Box::new(stored.spec.clone());
     change(&mut spec);
-    UpdateService { id, version: stored.meta.version, spec, rollback: false, canary: None }
+    UpdateService {
+        id,
+        version: stored.meta.version,
+        spec,
+        rollback: false,
+        canary: None,
+        is_strict: false,
+    }
 }
 
 /// Runs the leader's loop until it has nothing to do.

@@ -154,7 +154,7 @@ async fn a_route_that_an_admin_has_given_moves_between_the_services_of_a_deploym
     let world = team().await;
     let given = || vec![route("given.test")];
     let spec = Box::new(ServiceSpec { routes: given(), ..app() });
-    world.ask(CreateService { id: APP, spec }).await.unwrap();
+    world.ask(CreateService { id: APP, spec, is_strict: false }).await.unwrap();
     let mut request = behind_gate(ServiceSpec { routes: given(), ..SHOP.spec("heir") });
     request.items.insert(1, item(app()));
     as_dan(&world, request).await.unwrap();
@@ -205,7 +205,9 @@ async fn a_later_version_does_not_hide_that_a_deployer_has_given_a_route_up() {
 #[tokio::test]
 async fn an_admins_update_of_a_deployers_service_rolls_back_as_ever() {
     let world = team().await;
-    as_dan(&world, CreateService { id: APP, spec: Box::new(claiming()) }).await.unwrap();
+    as_dan(&world, CreateService { id: APP, spec: Box::new(claiming()), is_strict: false })
+        .await
+        .unwrap();
     let privileged = |spec: &mut ServiceSpec| {
         *spec = app();
         spec.task.container.privileged = true;
@@ -227,7 +229,7 @@ async fn a_stack_goes_back_only_with_the_services_that_a_deployer_could_take_bac
         // A service that writes data never goes back by itself.
         let mut spec = Box::new(claiming());
         spec.task.container.mounts[0].read_only = true;
-        as_dan(&world, CreateService { id: APP, spec }).await.unwrap();
+        as_dan(&world, CreateService { id: APP, spec, is_strict: false }).await.unwrap();
         let mut request = behind_gate(SHOP.spec("rest"));
         request.items.push(item(app()));
         as_dan(&world, request).await.unwrap();
@@ -257,7 +259,7 @@ async fn a_canary_is_always_aborted_and_promotes_itself_only_while_its_author_co
         let mut spec = Box::new(claiming());
         spec.endpoint.ports.clear();
         spec.task.container.mounts[0].read_only = true;
-        as_dan(&world, CreateService { id: APP, spec }).await.unwrap();
+        as_dan(&world, CreateService { id: APP, spec, is_strict: false }).await.unwrap();
         let change = update(&world, APP, |spec| spec.task.container.mounts.clear());
         as_dan(&world, UpdateService { canary: Some(10), ..change }).await.unwrap();
         meanwhile.happen(&world).await;
@@ -274,7 +276,9 @@ async fn a_canary_is_always_aborted_and_promotes_itself_only_while_its_author_co
 async fn the_canary_of_a_stack_is_aborted_if_the_rest_can_no_longer_follow() {
     let world = team().await;
     let mut spec = ServiceSpec { routes: claiming().routes, ..app() };
-    as_dan(&world, CreateService { id: APP, spec: Box::new(spec.clone()) }).await.unwrap();
+    as_dan(&world, CreateService { id: APP, spec: Box::new(spec.clone()), is_strict: false })
+        .await
+        .unwrap();
     spec.task.container.args.clear();
     let mut request = SHOP.deployment(9, vec![item(spec), item(SHOP.spec("rest"))]);
     request.options.canary = Some(10);
@@ -298,7 +302,9 @@ async fn disallowing_names_the_services_that_have_the_thing_or_can_get_it() {
         spec
     };
     let spec = Box::new(binding("now"));
-    as_dan(&world, CreateService { id: ServiceId::from_bits(8), spec }).await.unwrap();
+    as_dan(&world, CreateService { id: ServiceId::from_bits(8), spec, is_strict: false })
+        .await
+        .unwrap();
     as_dan(&world, behind_gate(binding("soon"))).await.unwrap();
     let warnings = disallow(&world, bind()).await;
     let expected = [
@@ -326,7 +332,9 @@ async fn team() -> World {
 /// As [`team`], during `dan`'s update from [`claiming`] to [`app`].
 async fn giving_up_claims() -> World {
     let world = team().await;
-    as_dan(&world, CreateService { id: APP, spec: Box::new(claiming()) }).await.unwrap();
+    as_dan(&world, CreateService { id: APP, spec: Box::new(claiming()), is_strict: false })
+        .await
+        .unwrap();
     as_dan(&world, update(&world, APP, |spec| *spec = app())).await.unwrap();
     world
 }

@@ -150,8 +150,14 @@ fn service_writes(stack: Stack) -> Vec<ControlRequest> {
     let id = ServiceId::from_bits(bits);
     let spec = || Box::new(stack.spec("web"));
     let version = Version::default();
-    let update =
-        |rollback| ask::UpdateService { id, version, spec: spec(), rollback, canary: None };
+    let update = |rollback| ask::UpdateService {
+        id,
+        version,
+        spec: spec(),
+        rollback,
+        canary: None,
+        is_strict: false,
+    };
     let page = stack.secret(bits + 1, SecretKind::Config, "page");
     let command = Box::new(OneOffSpec { args: vec!["true".to_owned()], ..OneOffSpec::default() });
     let (task_id, new_id) = (TaskId::from_bits(bits), TaskId::from_bits(NEW));

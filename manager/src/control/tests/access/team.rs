@@ -63,7 +63,11 @@ impl Stack {
     }
 
     pub(super) fn service(self, bits: u128, key: &str) -> CreateService {
-        CreateService { id: ServiceId::from_bits(bits), spec: Box::new(self.spec(key)) }
+        CreateService {
+            id: ServiceId::from_bits(bits),
+            spec: Box::new(self.spec(key)),
+            is_strict: false,
+        }
     }
 
     pub(super) fn network(self, bits: u128, key: &str) -> CreateNetwork {

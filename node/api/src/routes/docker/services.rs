@@ -23,7 +23,7 @@ use shoal_model::task::NESTED_VOLUMES_MAX;
 use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, ServiceId, ServiceSpec};
 use shoal_wire::docker::service as wire;
-use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
+use shoal_wire::docker::settings::{AS_FIELDS, CANARY, STRICT};
 use shoal_wire::docker::value::Updated;
 
 /// Maximum bytes of the credentials of a service.
@@ -113,6 +113,7 @@ pub(crate) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String
 
 async fn create(
     State(api): State<Api>,
+    params: Params,
     headers: HeaderMap,
     Typed(body, at): Typed<wire::ServiceSpec>,
 ) -> ApiResult {
@@ -128,7 +129,7 @@ async fn create(
     api.audit.object(&spec.name, shoal_model::RecordedStack::asked_by(&spec.labels));
     warnings.extend(local_warnings(&api, &spec, None).await);
     warnings.extend(ask(&api, ReviewService { spec: spec.clone(), rollback: false }).await?);
-    let id = ask(&api, CreateService { id, spec }).await?;
+    let id = ask(&api, CreateService { id, spec, is_strict: params.flag(STRICT) }).await?;
     let answer = wire::ServiceCreated { id: id.to_string(), warnings: warnings.take_or_null() };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
@@ -256,7 +257,8 @@ async fn update(
     if let Some(next) = next {
         warnings.extend(ask(&api, ReviewService { spec: Box::new(next.clone()), rollback }).await?);
     }
-    let request = UpdateService { id, version, spec, rollback, canary };
+    let request =
+        UpdateService { id, version, spec, rollback, canary, is_strict: params.flag(STRICT) };
     ask(&api, request).await?;
     Ok(Json(Updated { warnings: warnings.take_or_null() }).into_response())
 }

@@ -83,7 +83,7 @@ async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
             spec.name = generated_name(id);
         }
         at.warnings().extend(image_volume_warnings(&api, &spec));
-        request.services.push(CreateService { id, spec });
+        request.services.push(CreateService { id, spec, is_strict: true });
     }
     for name in body.remove {
         request.remove.push(cluster::service(&api, &name).await?.service.id);
