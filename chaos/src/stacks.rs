@@ -135,6 +135,7 @@ impl User {
             options: OPTIONS,
             plan: false,
             restores_secrets: false,
+            included: Vec::new(),
         };
         self.api.insist(request).await.is_some() && self.follow(id).await
     }
@@ -175,6 +176,7 @@ impl User {
             from_backups: None,
             lists: Default::default(),
             guessed_paths: Vec::new(),
+            spared: Vec::new(),
         })
     }
 

@@ -84,7 +84,13 @@ impl Team {
             follows: before.map(|version| version.deployment_id),
             staged: 0,
             items,
-            options: DeployOptions { prune: true, expires_after_ms, ..DeployOptions::default() },
+            // There is no repository in which to look for earlier backups.
+            options: DeployOptions {
+                prune: true,
+                ignore_existing_data: true,
+                expires_after_ms,
+                ..DeployOptions::default()
+            },
             restores: None,
             plan: false,
             release: Default::default(),
@@ -93,6 +99,7 @@ impl Team {
             from_backups: None,
             lists: Default::default(),
             guessed_paths: Vec::new(),
+            spared: Vec::new(),
         })
         .await;
         let ended = |state: &State| {

@@ -276,6 +276,9 @@ fn explain_update(
 fn undo_command(state: &State, service: &Service) -> String {
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
     match stack.filter(|stack| stack.current.state == DeploymentState::Failed) {
+        Some(stack) if stack.current.number > 1 && service.spec.task.writes_data() => {
+            format!("shoal stack rollback --include {} {}", service.spec.name, stack.name)
+        }
         Some(stack) if stack.current.number > 1 => format!("shoal stack rollback {}", stack.name),
         _ => format!("shoal svc rollback {}", service.spec.name),
     }

@@ -21,7 +21,9 @@ use shoal_model::{DeploymentId, Service};
 use shoal_rules::deployment::new_volumes::{self, VolumePlan};
 use shoal_rules::deployment::order::Order;
 use shoal_rules::deployment::steps::Steps;
-use shoal_rules::deployment::{binds, canary, dialect, feasibility, project_paths, restoration};
+use shoal_rules::deployment::{
+    binds, canary, dialect, feasibility, project_paths, restoration, sparing,
+};
 use shoal_rules::host_paths::admission::{self, PathPlan};
 use shoal_rules::host_paths::records::PathAnswers;
 use shoal_rules::judge::canary_health;
@@ -163,17 +165,19 @@ impl Handler for DeployStack {
 impl Handler for RollBackStack {
     /// Deploys the content of an earlier version as a new one.
     async fn handle(self, call: Call<'_>) -> Result<Deployed, Failure> {
-        let Self { name, id, to, options, plan, restores_secrets } = self;
+        let Self { name, id, to, options, plan, restores_secrets, included } = self;
         if let Some(deployed) = committed(call.state, &name, id) {
             return Ok(deployed);
         }
         let stack = find(call.state, &name)?;
         let target = to.map_or_else(|| last_good(stack), |number| numbered(stack, number))?;
         let mut items = items_of(call.state, target.deployment_id);
-        let warnings = restoration::prepare(call.state, &mut items, restores_secrets);
+        let mut warnings = restoration::prepare(call.state, &mut items, restores_secrets);
         if to.is_none() && !warnings.is_empty() {
             restoration::check_effect(call.state, stack, target.number, &items)?;
         }
+        let spared = sparing::spared(call.state, &name, &items, &included)?;
+        warnings.extend(sparing::keep_configs(call.state, &mut items, &spared));
         let mut staged = 0;
         let (pieces, items) = stack::pieces(items);
         for items in pieces {
@@ -200,6 +204,7 @@ impl Handler for RollBackStack {
             from_backups: None,
             lists: Default::default(),
             guessed_paths: Vec::new(),
+            spared,
         };
         let state = call.context.fresh_view().await?;
         let mut deployed = request.handle(Call { state: &state, ..call }).await?;
@@ -298,6 +303,7 @@ fn try_version(
     let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
     copy.apply(new_volumes::removals(state, &steps)).map_err(plan::refusal)?;
     let mut deployed = trial(&mut copy, &steps, stack)?;
+    deployed.warnings.extend(sparing::warnings(&copy.state, &steps, request));
     if !is_compose {
         deployed.warnings.extend(binds::warnings(state, &steps.items));
     }

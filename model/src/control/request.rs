@@ -330,6 +330,9 @@ requests! {
         /// written to them is not replaced.
         #[serde(default, with = "Added::<10, 200>")]
         guessed_paths: Vec<String>,
+        /// The services that a rollback neither changes nor prunes.
+        #[serde(default, with = "Added::<10, 242>")]
+        spared: Vec<String>,
     } -> Deployed;
     RollBackStack {
         name: String,
@@ -341,6 +344,9 @@ requests! {
         /// Secrets get the data of that version back. A leader of 0.1.0 always does that.
         #[serde(default, with = "Added::<9, 251>")]
         restores_secrets: bool,
+        /// The services with data that go back too. A leader of 0.2.0 takes all of them back.
+        #[serde(default, with = "Added::<10, 243>")]
+        included: Vec<String>,
     } -> Deployed;
     /// Stops the deployment of the stack with this name, and forgets its versions. Its objects
     /// stay.

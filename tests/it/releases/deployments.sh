@@ -70,7 +70,7 @@ history_and_rollback() {
     shoal stack history --show 1 shop >file
     grep -q shop_web file; refused '' grep hidden file
     has '| 2 hidden-2' shoal stack logs shop
-    has 'job `shop_migrate` stays as it is' shoal stack rollback --restore-secrets shop
+    has 'job `shop_migrate` stays as it is' shoal stack rollback --restore-secrets --include web shop
     is '1 hidden-1' tail -1 out/web
     has 'rollback to 1' shoal stack history shop
     # A change in place keeps no older data.

@@ -139,7 +139,7 @@ writing() {
     shoal deploy
     shoal svc scale wiki_app=1
     is 'one row' run_in wiki_app 'cat /conf/settings /conf/pages'
-    refused 'without the data in `wiki_dir-conf`' shoal stack rollback wiki
+    refused 'without the data in `wiki_dir-conf`' shoal stack rollback --include app wiki
     copy=$(docker volume ls -qf name=files.wiki-motd -f dangling=true)
     is edited docker run --rm -v "$copy:/kept" busybox cat /kept/content
 

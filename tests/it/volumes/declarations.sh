@@ -33,7 +33,8 @@ renaming() {
     soon is 'db postgres' uniq "$log"
 
     refused 'add `--prune`' shoal stack rollback shop
-    shoal stack rollback --prune shop
+    refused '`--include shop_postgres`' shoal stack rollback --prune shop
+    shoal stack rollback --prune --include postgres shop
     soon is 'db postgres db' uniq "$log"
     lacks 'second writer' docker_deploy --prune -c postgres.yaml shop
     soon is 'db postgres db postgres' uniq "$log"
@@ -48,6 +49,28 @@ renaming() {
     soon is 1/1 replicas shop_db
     refused 'the services `shop_' shoal volume update --one-writer shop_data
     shoal svc rm shop_db
+}
+
+# The second version gives the database another volume, as an upgrade to a new major version does.
+upgrade() {
+    local version idle='image: busybox, command: sleep 999, stop_signal: SIGKILL, deploy: {update_config: {monitor: 100ms}}'
+    for version in 1 2; do
+        cat >upgrade.yaml <<END
+services:
+  db: {$idle, volumes: ["v$version:/data"], configs: [tuning]}
+  web: {$idle, environment: {V: $version}, depends_on: [db]}
+configs: {tuning: {content: "for-$version"}}
+volumes: {v$version: }
+END
+        deploy -c upgrade.yaml bank
+        within bank_db touch /data/rows-$version
+    done
+    has 'shoal stack rollback --to 1 --include bank_db bank' shoal stack rollback bank
+    has V=1 within bank_web env
+    is 'rows-2 for-2' within bank_db sh -c 'ls /data; cat /tuning'
+    refused 'has no service' shoal stack rollback --to 1 --include bd bank
+    shoal stack rollback --to 1 --include bank_db bank
+    is 'rows-1 for-1' within bank_db sh -c 'ls /data; cat /tuning'
 }
 
 one_writer() {
@@ -129,9 +152,9 @@ protection() {
     soon is true volume shop_data '{{range .Copies}}{{if .AsOf}}true{{end}}{{end}}'
 
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    has 'secret `shop_backup` keeps its present data' shoal stack rollback --to 2 shop
+    has 'secret `shop_backup` keeps its present data' shoal stack rollback --include db --to 2 shop
     stays "$all"
-    has 'a rollback does not change them' shoal stack rollback --prune --to 1 shop
+    has 'a rollback does not change them' shoal stack rollback --include db --prune --to 1 shop
     stays "$all"
     shoal svc rollback --to 1 shop_db 2>rollback.errors || has 'does not change' cat rollback.errors
     stays "$all"

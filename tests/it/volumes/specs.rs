@@ -16,6 +16,11 @@ mod ci {
     }
 
     #[test]
+    fn root_a_rollback_leaves_a_service_with_data_alone_unless_it_is_included() {
+        story(0, "volumes/declarations upgrade");
+    }
+
+    #[test]
     fn root_one_name_is_one_volume_and_linked_services_start_and_move_together() {
         story(1, "volumes/together uploads socket from_swarm");
     }

@@ -46,15 +46,15 @@ export function deploy(stack: string, draft: Draft, done: () => void): Action<"p
   };
 }
 
+type Rollback = Record<"prune" | "secrets" | "include", string>;
+
+const namesIn = (text: string) => text.split(/[\s,]+/).filter(Boolean);
+
 /** `hasFailed` says that the deployment of that version has failed. */
-export function rollBackStack(
-  name: string,
-  To: number,
-  hasFailed = false,
-): Action<"prune" | "secrets"> {
-  const send = (Plan: boolean, { prune, secrets }: Record<"prune" | "secrets", string>) => {
+export function rollBackStack(name: string, To: number, hasFailed = false): Action<keyof Rollback> {
+  const send = (Plan: boolean, { prune, secrets, include }: Rollback) => {
     const Options = { Plan, Prune: !!prune, Eager: false, TimeoutMs: null };
-    const body = { To, Options, RestoreSecrets: !!secrets };
+    const body = { To, Options, RestoreSecrets: !!secrets, Include: namesIn(include) };
     return v1("post", "/stacks/{name}/rollback", { name, body });
   };
   const warning = hasFailed ? `Version ${To} failed when it was deployed. ` : "";
@@ -63,18 +63,20 @@ export function rollBackStack(
     object: `${name} to version ${To}`,
     needs: toChange(name),
     danger: hasFailed,
-    text: `${warning}The services get the images and settings of that version again. The data in volumes stays as it is, and migrations are not undone.`,
+    text: `${warning}The services get the images and settings of that version again. Services with data stay as they are, and migrations are not undone.`,
     fields: {
       ...PRUNE,
       secrets: {
         label: "Also give secrets the data of that version (--restore-secrets)",
         type: "checkbox",
       },
+      include: { label: "Services with data that go back too (--include)", optional: true },
     },
-    command: ({ prune, secrets }) => [
+    command: ({ prune, secrets, include }) => [
       ...["stack", "rollback", `--to=${To}`],
       prune && "--prune",
       secrets && "--restore-secrets",
+      ...namesIn(include).map((service) => `--include=${service}`),
       name,
     ],
     preview: (values) => <Preview of={JSON.stringify(values)} load={() => send(true, values)} />,

@@ -241,10 +241,7 @@ export const setSharing = (volume: Volume): Action<keyof Sharing> => ({
   ],
   preview: (values) => (
     <>
-      <Review
-        volume={volume}
-        policy={{ ...volume.Policy, ...sharingPolicy(values) }}
-      />
+      <Review volume={volume} policy={{ ...volume.Policy, ...sharingPolicy(values) }} />
       {volume.Declared.OneWriter && <Declared volume={volume} name="x-one-writer" />}
       {volume.Declared.Apart && <Declared volume={volume} name="x-apart" />}
     </>

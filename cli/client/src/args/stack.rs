@@ -96,6 +96,9 @@ pub(crate) enum StackCommand {
         /// Give secrets the data of that version back (default: they keep today's)
         #[arg(long)]
         restore_secrets: bool,
+        /// Also take this service back although it has data (default: those stay as they are)
+        #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
+        include: Vec<String>,
         #[command(flatten)]
         wait: WaitFlags,
         /// Name of the stack

@@ -218,6 +218,8 @@ objects! {
     omitempty {
         /// Secrets get the data of that version back. Otherwise they keep today's.
         restore_secrets: bool,
+        /// The services with data that go back too. All others with data stay as they are.
+        include: Vec<String>,
     }
 
     /// How a version is deployed.

@@ -8,6 +8,7 @@
 //! rules for a deployment that is first tried on a share of the requests. `restoration` prepares an
 //! earlier version for a user's rollback, and `standing` tells the user what each service runs
 //! afterwards. `new_volumes` keeps a service from starting empty beside its backups.
+//! `sparing` says which services with data a rollback leaves alone.
 
 pub mod binds;
 pub mod canary;
@@ -19,5 +20,6 @@ pub mod passwords;
 pub mod project_paths;
 pub mod restoration;
 pub mod reversal;
+pub mod sparing;
 pub(crate) mod standing;
 pub mod steps;

@@ -168,16 +168,20 @@ pub fn build_log(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Opt
 fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deployment {
     let members = steps.services().into_iter().map(|service| {
         let stored = state.service_by_name(&service.spec.name);
+        let is_spared = request.spared.contains(&service.spec.name);
         Member {
             name: service.spec.name.clone(),
             id: stored.map(|service| service.id),
             earlier_specs: stored.map(|service| service.history.replaced),
-            stage: Stage::Waiting,
+            stage: if is_spared { Stage::Converged } else { Stage::Waiting },
             change: None,
             fate: None,
             role: Role::Ordinary,
         }
     });
+    let mut obsolete = if request.options.prune { left_out(state, steps) } else { Vec::new() };
+    obsolete
+        .retain(|id| live(state, *id).is_some_and(|it| !request.spared.contains(&it.spec.name)));
     let mut deployment = Deployment {
         options: request.options,
         is_confined: steps.is_confined,
@@ -189,7 +193,7 @@ fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deploy
         },
         started_at: steps.now,
         members: members.collect(),
-        obsolete: if request.options.prune { left_out(state, steps) } else { Vec::new() },
+        obsolete,
         ..Deployment::default()
     };
     if let Some(before) = state.stack_by_name(steps.name) {
@@ -283,8 +287,12 @@ pub fn trial(
     let mut seen = BTreeSet::new();
     each(steps, |item| {
         let Some(service) = item.service() else { return Ok(()) };
-        prune(copy, Some(&service.spec))?;
         let name = &service.spec.name;
+        if is_spared(&stack.deployment, name) {
+            outcome.unchanged.push(name.clone());
+            return Ok(());
+        }
+        prune(copy, Some(&service.spec))?;
         let before = copy.state().clone();
         let mut warnings = check_renaming(&before, &left_out, &service.spec)?;
         warnings.extend(project_paths::check(&at_start, &service.spec, steps)?);
@@ -314,6 +322,11 @@ pub fn trial(
     // A router may use a middleware of a service that is released after its own.
     outcome.warnings.extend(labels::warnings(at_start.translation(), copy.state().translation()));
     Ok(outcome)
+}
+
+/// Whether a deployment that has not begun leaves this member alone.
+fn is_spared(deployment: &Deployment, name: &str) -> bool {
+    deployment.members.iter().any(|member| member.name == name && member.stage == Stage::Converged)
 }
 
 /// Refuses a version that adds a second writer. Its trial has turned `before` into `after`.

@@ -43,7 +43,7 @@ forward() { remote sh -c 'echo $$ >forward.pid; exec "$0" svc port-forward shop_
 has shop_web dan stack deploy --plan -c compose.yaml shop
 dan stack deploy -c compose.yaml shop
 ROUND=2 dan stack deploy -c compose.yaml shop
-dan stack rollback shop
+dan stack rollback --include web shop
 has ROUND=1 dan svc exec shop_web env
 is dan eval "dan stack history shop --format '{{.Author}}' | sort -u"
 soon is dan eval "shoal events --since 1h --until 0s -f event=exec_start --format '{{.Actor.Attributes.author}}' | sort -u"

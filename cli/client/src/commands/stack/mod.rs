@@ -79,8 +79,8 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
             versions::build_log(client, &stack, version).await
         }
         StackCommand::Diff { stack, from, to } => versions::diff(client, &stack, from, to).await,
-        StackCommand::Rollback { to, restore_secrets, wait, stack } => {
-            versions::roll_back(client, &stack, to, restore_secrets, &wait).await
+        StackCommand::Rollback { to, restore_secrets, include, wait, stack } => {
+            versions::roll_back(client, &stack, to, restore_secrets, include, &wait).await
         }
         StackCommand::Allow { flags, backup_secret, stacks } => {
             allowances::allow(client, stacks, flags, backup_secret.as_deref()).await

@@ -190,9 +190,10 @@ pub(super) async fn roll_back(
     stack: &str,
     to: Option<u64>,
     restore_secrets: bool,
+    include: Vec<String>,
     flags: &WaitFlags,
 ) -> Result<()> {
-    let request = RollbackRequest { to, restore_secrets, options: watch::options(flags)? };
+    let request = RollbackRequest { to, restore_secrets, include, options: watch::options(flags)? };
     let versions = watch::status(client, stack).await?.versions;
     let deployed = client.v1(&ROLL_BACK, &[stack]).body(&request).send().await?;
     if let Some(number) = deployed.restores {

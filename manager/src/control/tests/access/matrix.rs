@@ -212,6 +212,7 @@ fn stack_writes(stack: Stack) -> Vec<ControlRequest> {
             options,
             plan: false,
             restores_secrets: true,
+            included: Vec::new(),
         }
         .into(),
         ask::MayBuild(name()).into(),

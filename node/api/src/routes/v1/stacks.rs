@@ -130,13 +130,21 @@ async fn abort(api: Api, call: V1) -> ApiResult<()> {
 }
 
 async fn roll_back(api: Api, call: V1<(), wire::RollbackRequest>) -> ApiResult<wire::Deployed> {
-    let wire::RollbackRequest { to, options, restore_secrets } = call.body;
+    let wire::RollbackRequest { to, options, restore_secrets, include } = call.body;
     let name = call.name;
     let id = DeploymentId::from_bits(rand::random());
     let plan = options.plan;
     let networks = network_names(&api).await?;
     let options = read_options(&options);
-    let request = RollBackStack { name, id, to, options, plan, restores_secrets: restore_secrets };
+    let request = RollBackStack {
+        name,
+        id,
+        to,
+        options,
+        plan,
+        restores_secrets: restore_secrets,
+        included: include,
+    };
     let deployed = ask(&api, request).await?;
     let warnings = binds::warnings(&api, &deployed.binds).await;
     Ok(answer(id, deployed, warnings, &networks))
@@ -188,6 +196,7 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         from_backups,
         lists: EarlierLists::new(),
         guessed_paths,
+        spared: Vec::new(),
     };
     let (id, deployed) = commit(&api, &pieces, request).await?;
     reader.warnings.extend(binds::warnings(&api, &deployed.binds).await);
