@@ -3,6 +3,7 @@
 use super::spelling;
 use crate::{defaults, platforms};
 use shoal_model::error::escaped;
+use shoal_model::host_path::BindData;
 use shoal_model::lifecycle::Lifecycle;
 use shoal_model::placement::AFFINITIES_MAX;
 use shoal_model::route_defaults::Defaults;
@@ -188,8 +189,7 @@ fn fencing_warnings(
     let mut warnings = Vec::new();
     if is_fenced(spec) && !before.is_some_and(is_fenced) {
         let after = fence::signal_after(state.heartbeats().fence_timeout);
-        let is_bound =
-            spec.mode == ServiceMode::Global || spec.task.named_volumes().next().is_some();
+        let is_bound = spec.mode == ServiceMode::Global || has_only_local_volumes(state, spec);
         let needless =
             if is_bound { "; they can't move to another node, so `keep` is safe" } else { "" };
         warnings.push(format!(
@@ -220,6 +220,21 @@ fn fencing_warnings(
         ));
     }
     warnings
+}
+
+/// Whether volumes keep each task on its node. With shared storage or a failover, the fence is what
+/// lets a task start elsewhere. A plugin's storage may be shared.
+fn has_only_local_volumes(state: &State, spec: &ServiceSpec) -> bool {
+    let is_local = |name: &str| {
+        let known = || state.volumes().filter(|volume| volume.name == name);
+        let mut policies = known().map(|volume| &volume.policy).chain(spec.volumes.get(name));
+        spec.task.mount_of(name).is_some_and(|it| !it.is_shared(&[]) && it.plugin().is_none())
+            && !known().any(|volume| volume.is_shared())
+            && policies.all(|policy| policy.copies.is_none())
+    };
+    spec.task.named_volumes().next().is_some()
+        && spec.task.named_volumes().all(is_local)
+        && spec.task.host_binds().all(|bind| bind.data() != Some(BindData::Shared))
 }
 
 /// An affinity may name a service that comes later. But with a typing error, `--apart` would

@@ -105,6 +105,21 @@ async fn a_mistyped_volume_and_a_setting_among_the_labels_of_containers_are_warn
 }
 
 #[tokio::test]
+async fn keep_is_not_called_safe_on_shared_storage() {
+    let world = World::new();
+    for (kind, is_safe) in [("ext4", true), ("nfs", false)] {
+        let mut spec = Box::new(database(Labels::new()));
+        spec.on_partition = Some(OnPartition::Stop);
+        if let MountKind::Volume { options, .. } = &mut spec.task.container.mounts[0].kind {
+            options.insert("type".to_owned(), kind.to_owned());
+        }
+        let warnings = world.ask(ReviewService { spec, rollback: false }).await.unwrap().concat();
+        assert!(warnings.contains("`--on-partition stop`"), "{warnings}");
+        assert_eq!(warnings.contains("`keep` is safe"), is_safe, "{warnings}");
+    }
+}
+
+#[tokio::test]
 async fn fencing_is_warned_of_once() {
     let world = World::new();
     let fenced = ServiceSpec { on_partition: Some(OnPartition::Stop), ..spec("db") };
