@@ -150,6 +150,11 @@ fn attempt(
     }
     let node_id = request.node_id.map_or_else(|| restore_target::choose(state, &plan), Ok);
     let node_id = node_id.map_err(|why| Failure::precondition(explain(why.to_string())))?;
+    if request.node_id.is_some() && !request.force {
+        let restored: Vec<_> = plan.parts.iter().filter_map(|part| part.member.volume).collect();
+        restore_target::check_company(state, &restored, node_id)
+            .map_err(|why| Failure::precondition(explain(why.to_string())))?;
+    }
     let mut actions = Vec::new();
     let mut decisions = Vec::new();
     for part in &plan.parts {

@@ -1,11 +1,13 @@
 //! The node that a restore goes to, and what it leaves behind on another. Pure.
 
-use super::placement::{UnfitNode, check_storage, check_tasks, mates, rank, summary};
+use super::placement::{UnfitNode, check_storage, check_tasks, companions, mates, rank, summary};
 use super::restore::{Part, Plan};
+use crate::together::Groups;
 use shoal_model::volume::programs::check_programs;
 use shoal_model::{Availability, Node, NodeId, Volume};
 use shoal_store::{State, check_properties};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 /// No node can take the volumes of a plan.
 #[derive(Debug, thiserror::Error)]
@@ -63,8 +65,58 @@ fn check_part(state: &State, part: &Part<'_>, node: &Node) -> Result<(), UnfitNo
     }
 }
 
-/// What the user has to do about each volume that tasks mount together with this one, and that is
-/// not going to its node.
+/// A restore would take a volume away from data that its services need on the same node.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "its services also need {what}, which stays on node `{node}`, so they could not start: restore \
+     it with `--node {node}`, and move all their data afterwards (`shoal volume move` takes all \
+     volumes along); `--force` goes on all the same"
+)]
+pub struct LeavesData {
+    what: String,
+    node: String,
+}
+
+/// Checks that the `restored` volumes leave nothing behind on a node that answers when they go to
+/// `target`. What is on a lost node has to follow them, as [`stranded`] says.
+pub fn check_company(
+    state: &State,
+    restored: &[&Volume],
+    target: NodeId,
+) -> Result<(), LeavesData> {
+    let leaving = restored.iter().filter(|volume| volume.node_id != target);
+    let mut needed = leaving.flat_map(|volume| {
+        let mut others = companions(state, volume);
+        others.retain(|other| {
+            other.has_local_data()
+                && !other.status.awaits_data
+                && restored.iter().all(|it| it.id != other.id)
+        });
+        let others =
+            others.into_iter().map(|it| (format!("volume `{}`", it.name), destination(it)));
+        let paths = paths_beside(state, volume).into_iter();
+        others.chain(paths.map(|(path, id)| (format!("the path `{path}`"), id)))
+    });
+    let left = needed.find(|(_, id)| *id != target && state.ready_node(*id).is_some());
+    left.map_or(Ok(()), |(what, id)| Err(LeavesData { what, node: state.node_name(id) }))
+}
+
+/// The paths with data that the volume's services bind, or those that share their node, each with
+/// the node that has it.
+fn paths_beside<'a>(state: &'a State, volume: &Volume) -> BTreeSet<(&'a str, NodeId)> {
+    let groups = Groups::new(state).of_volume(volume);
+    let own =
+        state.volume_claimants(volume).into_iter().map(|(service, task)| (service, task.slot));
+    let linked = groups.iter().flat_map(|group| group.services()).map(|service| (service, 1));
+    let limits = own
+        .chain(linked)
+        .flat_map(|(it, slot)| state.path_limits(&it.spec.task, (&it.spec.name, slot)));
+    let pinned = limits.filter(|limit| limit.homes.len() == 1);
+    pinned.filter_map(|limit| Some((limit.bind.source, *limit.homes.first()?))).collect()
+}
+
+/// What the user has to do about each volume or path that tasks need together with this volume, and
+/// that is not going to its node.
 pub fn stranded(state: &State, volume: &Volume) -> Vec<String> {
     let target = destination(volume);
     let node = state.node_name(target);
@@ -86,9 +138,18 @@ pub fn stranded(state: &State, volume: &Volume) -> Vec<String> {
             "Volume `{name}` is still on {holder}, and no task that mounts it can start on {node}: run {way_out}."
         )
     };
+    let paths = paths_beside(state, volume).into_iter().filter(|(_, id)| *id != target);
+    let paths = paths.map(|(path, id)| {
+        format!(
+            "The data of `{path}` is still on {}, and no task that binds it can start on {node}: put \
+             it there, and run `shoal node assign-path {node} {path}`.",
+            state.place(id)
+        )
+    });
     let left = mates(state, volume).into_iter();
     left.filter(|other| other.has_local_data() && destination(other) != target)
         .map(advice)
+        .chain(paths)
         .collect()
 }
 

@@ -10,6 +10,7 @@ use shoal_model::stack::{Content, Item};
 use shoal_model::volume::Protection;
 use shoal_model::{ServiceMode, ServiceSpec};
 use shoal_rules::requests;
+use shoal_rules::volumes::restore_target::check_company;
 
 #[test]
 fn replicas_get_one_volume_also_when_they_are_added_later() {
@@ -134,6 +135,19 @@ fn restores_bring_the_volumes_of_a_group_to_one_node() {
     world.volume_agents.backups.push(0);
     run(&mut world, "secret; kill a; wait 20; restore vx c; wait 5; restore vy; wait 5");
     run(&mut world, "= m.1@c n.1@c o.1@c");
+}
+
+#[test]
+fn a_restore_takes_no_volume_away_from_a_group_whose_node_answers() {
+    let mut world = deployed(ONE_NODE);
+    let check = |world: &World| {
+        let volume = world.state.volumes().find(|volume| volume.name == "vx").unwrap();
+        let other = world.state.nodes().find(|node| node.id != volume.node_id).unwrap();
+        check_company(&world.state, &[&**volume], other.id).map_err(|why| why.to_string())
+    };
+    assert!(check(&world).unwrap_err().contains("volume `vy`, which stays on node `a`"));
+    run(&mut world, "kill a; wait 20");
+    check(&world).unwrap();
 }
 
 #[test]
