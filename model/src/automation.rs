@@ -155,7 +155,7 @@ impl ServiceSpec {
             MountKind::Volume { name, .. } => {
                 !name.is_empty() && (!mount.is_shared(&[]) || mount.has_one_writer(true))
             }
-            MountKind::Bind { .. } => !mount.read_only,
+            MountKind::Bind { .. } => !mount.read_only && !self.task.binds_no_data(mount),
             MountKind::Tmpfs { .. } => false,
         })
     }
