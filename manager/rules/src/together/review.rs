@@ -39,17 +39,41 @@ pub fn check_service(state: &State, stored: &Service, spec: &ServiceSpec) -> Res
     refuse_new(&known, found)
 }
 
-fn refuse_new(known: &[String], mut found: Vec<String>) -> Result<(), Failure> {
-    found.retain(|problem| !known.contains(problem));
-    if found.is_empty() { Ok(()) } else { Err(Failure::precondition(found.join("\n"))) }
+/// Why a group can't run on one node.
+struct Problem {
+    kind: ProblemKind,
+    services: BTreeSet<String>,
+    text: String,
 }
 
-fn problems(state: &State, groups: &[Group<'_>], stack: Option<&str>) -> Vec<String> {
-    let each = groups.iter().filter(|group| !group.is_single()).filter_map(|group| {
-        let why = kept_apart(group)
-            .or_else(|| port_clash(group))
-            .or_else(|| lack_of_node(state, group, stack))?;
-        Some(format!("{group}, but {why}"))
+#[derive(PartialEq)]
+enum ProblemKind {
+    KeptApart,
+    PortClash,
+    NoNode,
+}
+
+/// A problem is not new if the same services, or more, have had one of its kind.
+fn refuse_new(known: &[Problem], mut found: Vec<Problem>) -> Result<(), Failure> {
+    found.retain(|new| {
+        !known.iter().any(|old| old.kind == new.kind && new.services.is_subset(&old.services))
+    });
+    let lines = Vec::from_iter(found.into_iter().map(|problem| problem.text));
+    if lines.is_empty() { Ok(()) } else { Err(Failure::precondition(lines.join("\n"))) }
+}
+
+fn problems(state: &State, groups: &[Group<'_>], stack: Option<&str>) -> Vec<Problem> {
+    let each = groups.iter().filter(|group| !group.is_single()).flat_map(|group| {
+        let all = [
+            (ProblemKind::KeptApart, kept_apart(group)),
+            (ProblemKind::PortClash, port_clash(group)),
+            (ProblemKind::NoNode, lack_of_node(state, group, stack)),
+        ];
+        all.into_iter().filter_map(move |(kind, why)| {
+            let text = format!("{group}, but {}", why?);
+            let services = group.members.iter().map(|member| member.spec.name.clone()).collect();
+            Some(Problem { kind, services, text })
+        })
     });
     each.collect()
 }

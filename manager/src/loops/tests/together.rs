@@ -60,13 +60,27 @@ fn a_contradiction_is_refused() {
             "m 1 volume=vx constraint=node.hostname==a; n 1 volume=vx constraint=node.hostname==b",
             "no node can take all",
         ),
-        (apart, "m 1 volume=vx; n 1 volume=vx volume=vy", "`shoal volume move vy a`"),
-        (apart, "m 1 volume=vx; o 1 volume=vx constraint=node.hostname==b", "node of their data"),
+        (apart, "m 1 volume=vx; n 1 volume=vx volume=vy many", "`shoal volume move vy a`"),
+        (
+            apart,
+            "m 1 volume=vx; o 1 volume=vx many constraint=node.hostname==b",
+            "node of their data",
+        ),
         ("m 2 volume=vx off", "m 2 volume=vx many", "each have a volume `vx`"),
     ] {
         let refusal = deploy(&mut deployed(before), file).unwrap_err();
         assert!(refusal.contains(expected), "{file}: {refusal}");
     }
+}
+
+#[test]
+fn a_group_that_has_lost_its_node_can_be_mended_one_service_at_a_time() {
+    let mut world = cluster();
+    let bound = "volume=vx constraint=node.labels.db==yes";
+    run(&mut world, "label a db yes");
+    deploy(&mut world, &format!("m 1 {bound}; n 1 {bound}")).unwrap();
+    run(&mut world, "label a db no");
+    deploy(&mut world, &format!("m 1 volume=vx; n 1 {bound}")).unwrap();
 }
 
 #[test]
