@@ -33,7 +33,7 @@ mod ci {
     }
 
     #[test]
-    fn root_a_declared_backup_begins_at_once_and_a_failed_dump_or_a_collapse_is_not_good() {
+    fn root_a_declared_backup_begins_by_itself_and_a_failed_dump_or_a_collapse_is_not_good() {
         story("first dash");
     }
 }

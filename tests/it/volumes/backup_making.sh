@@ -209,7 +209,7 @@ first() {
     # The database takes a while to accept the command of a backup.
     cat >shop.yaml <<EOF
 services:
-  db: {image: busybox, command: sleep 9999, stop_signal: SIGKILL, volumes: ["data:/data"]}
+  db: {image: busybox, command: httpd -f, stop_signal: SIGKILL, volumes: ["data:/data"]}
 volumes:
   data:
     x-backup:

@@ -102,10 +102,13 @@ readme() {
     sed -n '/^```yaml$/,/^```$/{/^```/!p}' "$examples/../README.md" >shop/compose.yaml
     echo DB_PASSWORD=secret >shop/.env
     echo RESTIC_PASSWORD=for-backups >shop/.env.backup
-    lacks WARNING shoal deploy --plan -c shop/compose.yaml
+    lacks WARNING shoal deploy --plan --ignore-existing-data -c shop/compose.yaml
     # No bucket can be reached from here, so a folder takes its place.
     echo "volumes: {data: {x-backup: {to: $PWD/readme-repository}}}" >folder.yaml
     shoal deploy -c shop/compose.yaml -c folder.yaml
+    # The backup that the cluster makes by itself is of a database that works.
+    soon is made volume shop_data '{{with .LastBackup}}made{{end}}'
+    shoal volume restore shop_data
     soon shoal svc exec shop_web python migrate.py
 
     # Let's Encrypt can't be reached either, so the certificate is the temporary one.

@@ -28,6 +28,11 @@ mod ci {
     }
 
     #[test]
+    fn root_a_deployment_after_a_total_loss_stops_and_offers_the_backups() {
+        story(0, "total_loss");
+    }
+
+    #[test]
     fn root_a_rehearsal_proves_a_backup_on_spare_volumes_and_leaves_nothing() {
         story(2, "rehearsals");
     }

@@ -216,6 +216,66 @@ STACK
     is 'newest newest' marks shop_data shop_wal
 }
 
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+total_loss() {
+    # Like a database, it is healthy while it sets its files up, and opens its port afterwards.
+    cat >shop.yaml <<STACK
+services:
+  db:
+    image: busybox
+    command: sh -c 'test -e /data/mark || { sleep \${SETUP:-0}; echo new | tee /data/mark /wal/mark; }; exec httpd -f'
+    expose: [80]
+    healthcheck: {test: "true", interval: 1s}
+    deploy: {update_config: {monitor: 100ms}}
+    stop_signal: SIGKILL
+    volumes: ["data:/data", "wal:/wal"]
+secrets:
+  backup: {content: "RESTIC_PASSWORD=\$RESTIC_PASSWORD"}
+volumes:
+  data: {x-backup: &backup {to: "\$RESTIC_REPOSITORY", keep_last: 1, keep_all_for: 0}}
+  wal: {x-backup: *backup}
+STACK
+    deploy() { shoal stack deploy -c shop.yaml "$@" shop </dev/null; }
+    first_backup() {
+        soon is made volume shop_data '{{with .LastBackup}}made{{end}}'
+        settled shop_data shop_wal
+    }
+    lose_all() { wipe && shoal init && shoal load -i busybox.tar; }
+    SETUP=9 deploy
+    first_backup
+    is 4 volume shop_data '{{.LastBackup.SizeBytes}}'
+    mark orders shop_data shop_wal
+    shoal volume backup shop_data
+    settled shop_data shop_wal
+    local good
+    good=$(volume shop_data '{{.LastBackup.Snapshot}}' | cut -c -8)
+    shoal save -o busybox.tar busybox
+
+    lose_all
+    refused "The last is snapshot $good" deploy
+    RESTIC_PASSWORD=other refused 'wrong password' deploy --plan
+    RESTIC_REPOSITORY=$PWD/typo refused 'has no backups' deploy --restore
+    RESTIC_REPOSITORY=s3:http://127.0.0.1:1/shop has 'it is not known whether' deploy --plan
+    is '' shoal secret ls -q
+
+    # A restore that fails starts no service. The user can still begin empty, which costs no backup.
+    mv "$RESTIC_REPOSITORY/data" packs
+    refused 'failed to restore volume' deploy --restore
+    is '' shoal svc ls -q
+    soon is 'idle idle' shoal volume inspect --cluster -f '{{if not .Operation}}idle{{end}}' shop_data shop_wal
+    mv -T packs "$RESTIC_REPOSITORY/data"
+    script -qec "$SHOAL --host $DOCKER_HOST stack deploy -c shop.yaml shop" /dev/null <<<empty
+    first_backup
+    is 'new new' marks shop_data shop_wal
+
+    # The cluster goes on without the client, and the command can be repeated.
+    lose_all
+    refused 'several volumes of that name' deploy --restore
+    has 'Volume `shop_wal` gets snapshot' deploy --restore="$good" --detach
+    deploy --restore="$good"
+    is 'orders orders' shoal svc exec shop_db cat /data/mark /wal/mark
+}
+
 leftovers() { on "$1" eval 'shoal ps -aq -f name=shoal-rehearsal; shoal volume ls -q -f name=shoal-rehearsal'; }
 # shellcheck disable=SC2016 # Single quotes hold plain backticks, and commands that are expanded later.
 rehearsals() {

@@ -4,7 +4,7 @@
 volume() { shoal volume inspect --cluster -f "$1" shop_data; }
 cat >shop.yaml <<EOF
 services:
-  db: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, volumes: ["data:/data", "wal:/wal"]}
+  db: {image: busybox, command: httpd -f, stop_signal: SIGKILL, volumes: ["data:/data", "wal:/wal"]}
 secrets:
   backup: {content: RESTIC_PASSWORD=secret}
 volumes:

@@ -1,9 +1,14 @@
 //! When backups and checks are wanted.
 
 use super::scripts::step;
-use super::volume_steps::find;
+use super::volume_steps::{backup_policy, find};
 use super::world::World;
+use shoal_model::Cluster;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::volume::VolumePolicy;
+use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::Backups;
+use shoal_rules::volumes::changes::fail_backup;
 use std::time::Duration;
 
 fn world(script: &str) -> World {
@@ -77,4 +82,59 @@ fn restored_data_is_backed_up_once_without_waiting_for_the_schedule_but_a_reset_
              backups {count}"
         ));
     }
+}
+
+#[test]
+fn a_first_backup_waits_for_its_service_but_not_for_ever() {
+    let quick = "backups 0, healthy db, wait 55, backups 0, wait 10, backups 1, wait 30, backups 1";
+    let slow = "wait 270, backups 0, wait 20, backups 1, healthy db, wait 65, backups 2, wait 99, \
+                backups 2";
+    for (script, is_provisional) in [(quick, false), (slow, false), ("wait 290", true)] {
+        let mut world = world("service db 0 volume=data\nstarting db");
+        world.change_service("db", |service| {
+            let backup = Some(backup_policy("300"));
+            let policy = VolumePolicy { backup, ..VolumePolicy::default() };
+            service.spec.volumes.insert("data".to_owned(), policy);
+        });
+        for line in ["scale db 1", "wait 320"].into_iter().chain(script.split(", ")) {
+            step(&mut world, line);
+            world.settle();
+        }
+        let made = backups(&world, "data").last_success.unwrap().made;
+        assert_eq!(made.warning.is_some(), is_provisional, "{script}");
+    }
+}
+
+#[test]
+fn a_failed_backup_of_the_cluster_is_tried_again_before_its_next_time() {
+    let change = |world: &mut World, edit: &dyn Fn(&mut Cluster)| {
+        let mut cluster = Cluster::clone(world.state.cluster().unwrap());
+        edit(&mut cluster);
+        world.apply(vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))]);
+        world.settle();
+    };
+    let mut world = world("wait 1");
+    let now = world.wall();
+    change(&mut world, &|cluster| {
+        let policy = backup_policy("86400");
+        cluster.backups.handled_until = now;
+        cluster.backup_policy = Some(ClusterBackupPolicy {
+            repository: policy.repository,
+            schedule: policy.schedule,
+            keep: policy.keep,
+            check_every: None,
+            verify_every: None,
+        });
+    });
+    let is_wanted_after = |world: &mut World, seconds| {
+        world.skip(Duration::from_secs(seconds));
+        world.settle();
+        world.state.cluster().unwrap().backups.wanted.is_some()
+    };
+    assert!(!is_wanted_after(&mut world, 1));
+    assert!(is_wanted_after(&mut world, 86_400));
+    let now = world.wall();
+    change(&mut world, &|cluster| fail_backup(&mut cluster.backups, "away".to_owned(), now));
+    assert!(!is_wanted_after(&mut world, 55));
+    assert!(is_wanted_after(&mut world, 10));
 }

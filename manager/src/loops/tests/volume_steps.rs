@@ -214,7 +214,7 @@ pub(super) fn copy_policy(count: &str, within: Option<&str>) -> Option<CopyPolic
     })
 }
 
-fn backup_policy(seconds: &str) -> BackupPolicy {
+pub(super) fn backup_policy(seconds: &str) -> BackupPolicy {
     let schedule = Schedule {
         times: format!("@every {seconds}s"),
         zone: Zone::named(""),

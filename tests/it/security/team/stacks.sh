@@ -61,3 +61,10 @@ is shop_db dan svc ls --format '{{.Name}}'
 refused 'not found' dan svc exec bank_db true
 dan stack rm shop
 is bank_db shoal svc ls --format '{{.Name}}'
+
+# It gets its own data back with a deployment.
+soon dan volume rm --cluster shop_data
+shoal stack allow shop --image busybox --backup "$PWD/backups" --backup-secret restic
+sed -i '/^secrets:/,$d' compose.yaml
+has "Volume \`shop_data\` gets snapshot" dan stack deploy --restore --ignore-existing-data -c compose.yaml shop
+is shop_db row
