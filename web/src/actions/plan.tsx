@@ -87,7 +87,11 @@ function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
   );
 }
 
-type Planned = V1["Plan"] & { Changes?: V1["ObjectChange"][]; ExpiresAt?: string | null };
+type Planned = V1["Plan"] & {
+  Changes?: V1["ObjectChange"][];
+  ExpiresAt?: string | null;
+  RestoredVolumes?: string[];
+};
 
 export function Plan({ plan }: { plan: Planned }) {
   const touched = plan.Services.filter((it) => it.Action !== "none" || it.Tasks.length).sort(
@@ -101,6 +105,11 @@ export function Plan({ plan }: { plan: Planned }) {
           The preview is then removed with its data <When time={plan.ExpiresAt} />.
         </p>
       )}
+      {plan.RestoredVolumes?.map((text) => (
+        <p>
+          <Prose text={text} />
+        </p>
+      ))}
       {plan.Changes?.map((it) => (
         <p>
           {it.Kind} <code>{it.Name}</code>: {it.Action.replace("_", " ")}

@@ -20,26 +20,57 @@ const PRUNE = {
   prune: { label: "Remove what the file no longer has (--prune)", type: "checkbox" },
 } as const;
 
-export function deploy(stack: string, draft: Draft, done: () => void): Action<"prune"> {
-  const send = (Plan: boolean, prune: string) =>
+const DATA = {
+  data: {
+    label: "If a service would start without data that exists",
+    options: {
+      stop: "Stop, and say which data",
+      restore: "Give new volumes their backups (--restore)",
+      ignore: "Start without it (--ignore-existing-data)",
+    },
+  },
+  snapshots: {
+    label: "Snapshots",
+    hint: "Their ids, with commas between them. Without any, the newest are taken.",
+    optional: true,
+    when: (values: Record<string, string>) => values.data === "restore",
+  },
+};
+
+type DeployKey = "prune" | keyof typeof DATA;
+
+export function deploy(stack: string, draft: Draft, done: () => void): Action<DeployKey> {
+  const ids = (text: string) => text.split(/[\s,]+/).filter(Boolean);
+  const send = (Plan: boolean, { prune, data, snapshots }: Record<DeployKey, string>) =>
     request<V1["Deployed"]>("POST", `/ui/stacks/${encodeURIComponent(stack)}`, {
-      body: { File: draft.text, Follows: draft.follows, Options: { Plan, Prune: !!prune } },
+      body: {
+        File: draft.text,
+        Follows: draft.follows,
+        Options: { Plan, Prune: !!prune, IgnoreExistingData: data === "ignore" },
+        Restore: data === "restore" ? ids(snapshots) : null,
+      },
     });
   return {
     verb: "Deploy",
     object: stack,
     needs: toChange(stack),
     text: "This deploys the text in the editor. The command below does the same if you first save that text as `compose.yaml`.",
-    fields: PRUNE,
-    command: ({ prune }) => ["stack", "deploy", "-c", "compose.yaml", prune && "--prune", stack],
-    preview: ({ prune }) => (
+    fields: { ...PRUNE, ...DATA },
+    command: ({ prune, data, snapshots }) => [
+      ...["stack", "deploy", "-c", "compose.yaml"],
+      prune && "--prune",
+      data === "restore" && (snapshots ? `--restore=${ids(snapshots).join()}` : "--restore"),
+      data === "ignore" && "--ignore-existing-data",
+      stack,
+    ],
+    preview: (values) => (
       <>
         {draft.before && <FileDiff before={draft.before} after={draft.text} />}
-        <Preview of={prune} load={() => send(true, prune)} />
+        <Preview of={JSON.stringify(values)} load={() => send(true, values)} />
       </>
     ),
-    async run({ prune }) {
-      const { Version } = await send(false, prune);
+    async run(values) {
+      const { Version } = await send(false, values);
       done();
       return `Version ${Version} of \`${stack}\` is being deployed.`;
     },
