@@ -13,6 +13,10 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// The label behind [`ClusterSpec::restored_at`]. Unlike a new field, a label can be stored in a
+/// state of any feature level, and a backup may have any.
+const RESTORED_LABEL: &str = "shoal.restored-at";
+
 /// Settings that the user may change (`swarm update`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSpec {
@@ -81,6 +85,17 @@ pub enum CloudMetadata {
 }
 
 impl ClusterSpec {
+    /// When the cluster was restored from a backup, until it is told that it is the real one.
+    pub fn restored_at(&self) -> Option<Timestamp> {
+        Timestamp::from_rfc3339(self.labels.get(RESTORED_LABEL)?)
+    }
+
+    /// Sets [`Self::restored_at`].
+    pub fn set_restored_at(&mut self, at: Option<Timestamp>) {
+        self.labels.remove(RESTORED_LABEL);
+        self.labels.extend(at.map(|at| (RESTORED_LABEL.to_owned(), at.rfc3339())));
+    }
+
     /// How long after its node's last answered heartbeat a task with `--on-partition stop` is
     /// killed.
     pub fn fence_timeout(&self) -> Duration {

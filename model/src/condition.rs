@@ -235,6 +235,13 @@ kinds! {
     ProjectFilesWritten = "project_files_written",
     /// Several machines have the key of one node, and the operator has to choose one.
     NodeCloned = "node_cloned",
+    /// A repository has backups of a volume, or of the cluster's state, that this cluster does not
+    /// remember.
+    BackupsUnknown = "backups_unknown",
+    /// A repository lacks backups that the cluster has made and not removed.
+    BackupsMissing = "backups_missing",
+    /// The cluster was restored from a backup, and has not been told that it is the real one.
+    ClusterRestored = "cluster_restored",
 }
 
 impl ConditionKind {

@@ -7,6 +7,7 @@ use shoal_model::error::{ReportedError, printable_bytes};
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::found::{FOUND_MAX, FoundData};
+use shoal_model::volume::ledger::{Inventory, NOTED_MAX};
 use shoal_model::volume::rehearsal::RehearsalOutcome;
 use shoal_model::volume::status::{MadeBackup, Shortage, StandbyCopy};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, level};
@@ -243,8 +244,16 @@ fn holding(volume: &Volume, reported: Held) -> Held {
 }
 
 fn made(reported: MadeBackup) -> MadeBackup {
-    let MadeBackup { snapshot, size_bytes, added_bytes, pause, warning, split, lacks_earlier } =
-        reported;
+    let MadeBackup {
+        snapshot,
+        size_bytes,
+        added_bytes,
+        pause,
+        warning,
+        split,
+        lacks_earlier,
+        inventory,
+    } = reported;
     MadeBackup {
         lacks_earlier,
         snapshot: printable_bytes(&snapshot, NAME_BYTES_MAX),
@@ -253,11 +262,20 @@ fn made(reported: MadeBackup) -> MadeBackup {
         pause: pause.min(Duration::from_nanos(BYTES_MAX)),
         warning: warning.as_deref().map(text),
         split: split.as_deref().map(text),
+        inventory: inventory.filter(|found| is_bounded(found)),
     }
 }
 
-fn check_verdict(CheckVerdict { share, damage }: CheckVerdict) -> CheckVerdict {
-    CheckVerdict { share: share.bounded(), damage: damage.as_deref().map(text) }
+fn check_verdict(CheckVerdict { share, damage, inventory }: CheckVerdict) -> CheckVerdict {
+    CheckVerdict {
+        share: share.bounded(),
+        damage: damage.as_deref().map(text),
+        inventory: inventory.filter(|found| is_bounded(found)),
+    }
+}
+
+fn is_bounded(inventory: &Inventory) -> bool {
+    inventory.present.len().max(inventory.missing.len()) <= NOTED_MAX
 }
 
 /// The moment of a copy of this age, by the leader's clock. `None`: it holds data that has been

@@ -1,6 +1,9 @@
 //! The rules for backups, their repositories and the rehearsals of the cluster's state.
 
-use super::inputs::{About, DAY, Finding, GRACE, HOUR, Inputs, listed_names, volume_argument};
+use super::inputs::{
+    About, DAY, Finding, GRACE, HOUR, Inputs, Protected, listed_names, volume_argument,
+};
+use super::ledgers;
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::Schedule;
 use shoal_model::sentence;
@@ -21,28 +24,22 @@ const BACKUP_DELAY_MAX: Duration = Duration::from_secs(600);
 /// backup.
 const FIRST_BACKUP_GRACE: Duration = Duration::from_secs(300);
 
-/// What is backed up, for the texts of its conditions.
-pub(super) struct Protected<'a> {
-    pub(super) about: &'a About,
-    /// Such as "volume `data` on `node`".
-    pub(super) what: &'a Sentence,
-    /// The command that backs it up.
-    pub(super) command: &'a Sentence,
-    /// Whether the node that would make the backup is down.
-    pub(super) is_node_down: bool,
-}
-
 pub(super) fn of_cluster(
     inputs: &Inputs<'_>,
     about: &About,
     cluster: &Cluster,
 ) -> Vec<Option<Finding>> {
-    let Some(policy) = &cluster.backup_policy else { return Vec::new() };
+    let restored = ledgers::restored(inputs, about, cluster);
+    let Some(policy) = &cluster.backup_policy else { return vec![restored] };
     let what = &Sentence::public("the cluster's state");
     let command = &Sentence::public("shoal swarm backup");
     let state = Protected { about, what, command, is_node_down: false };
     let checks = &cluster.backups.checks;
+    let [unknown, missing] = ledgers::differences(inputs, &state, &cluster.backups, None);
     vec![
+        restored,
+        unknown,
+        missing,
         state.late(&cluster.backups, policy.schedule.as_ref(), inputs.now),
         state.damaged(checks),
         state.unchecked(checks, policy.check_every, inputs.now),
@@ -69,7 +66,10 @@ pub(super) fn of_volume(
             late.caused_by(inputs.dead_node([volume.node_id]))
         }
     });
+    let [unknown, missing] = ledgers::differences(inputs, subject, backups, Some(argument));
     vec![
+        unknown,
+        missing,
         late.map(|finding| finding.graded(Severity::Notice, is_starting)),
         subject.damaged(&backups.checks).or_else(|| subject.begun_anew(backups, argument)),
         subject.unchecked(&backups.checks, policy.check_every, inputs.now),

@@ -76,6 +76,17 @@ pub(super) struct About {
     cause: Option<Cause>,
 }
 
+/// What is backed up, for the texts of its conditions.
+pub(super) struct Protected<'a> {
+    pub(super) about: &'a About,
+    /// Such as "volume `data` on `node`".
+    pub(super) what: &'a Sentence,
+    /// The command that backs it up.
+    pub(super) command: &'a Sentence,
+    /// Whether the node that would make the backup is down.
+    pub(super) is_node_down: bool,
+}
+
 impl Inputs<'_> {
     pub(super) fn about(&self, subject: Subject, name: &str, stack: Option<&str>) -> About {
         let stack = stack.map(|stack| printable(stack, NAME_CHARS_MAX));

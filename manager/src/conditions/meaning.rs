@@ -113,6 +113,18 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::RepositoryUnchecked, ..) => {
             "The live data is not affected, but damage to the backups would go unnoticed."
         }
+        (Kind::BackupsUnknown, Notice, _) => {
+            "This cluster never removes those backups, and restores one only if you name it."
+        }
+        (Kind::BackupsUnknown, ..) => {
+            "The live data may be older than those backups. No backup is removed meanwhile."
+        }
+        (Kind::BackupsMissing, ..) => {
+            "The live data is not affected, but something else deletes from the repository. No backup is removed meanwhile."
+        }
+        (Kind::ClusterRestored, ..) => {
+            "That is right for a drill. After a real loss, the repositories grow until you answer."
+        }
         (Kind::BackupTooSmall, ..) => {
             "The volume may have lost data, or the service writes somewhere else. A restore of this backup would bring little back."
         }

@@ -124,6 +124,9 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         | Kind::SecondWriter
         | Kind::WritesSetAside
         | Kind::BackupTooSmall
+        | Kind::BackupsUnknown
+        | Kind::BackupsMissing
+        | Kind::ClusterRestored
         | Kind::BackupSplit
         | Kind::BackupPauseLong
         | Kind::RepositoryUnchecked

@@ -1,7 +1,7 @@
 //! The rules for volumes and their standby copies.
 
-use super::backups::{self, Protected};
-use super::inputs::{About, Finding, GRACE, Inputs, volume_argument};
+use super::backups;
+use super::inputs::{About, Finding, GRACE, Inputs, Protected, volume_argument};
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::sentence;
@@ -46,6 +46,10 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
 /// Data that no service needs any more has usually been removed on purpose.
 fn missing_data(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<Finding> {
     if !volume.status.is_data_missing || inputs.state.volume_claimants(volume).is_empty() {
+        return None;
+    }
+    // Another node has the data then, and the condition about that has the better advice.
+    if stamps::warning(inputs.state, volume).is_some_and(|warning| warning.is_conflict) {
         return None;
     }
     let (way_out, verb) = if volume.whole_copies().next().is_some() {

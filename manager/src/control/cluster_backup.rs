@@ -9,8 +9,9 @@ use shoal_model::control::request::{
     SetClusterBackup,
 };
 use shoal_model::volume::checks::Attempt;
-use shoal_model::volume::status::{self, BackupRecord};
+use shoal_model::volume::status::BackupRecord;
 use shoal_rules::requests::cluster_backup::{check_policy, set_policy, want_backup, want_check};
+use shoal_rules::volumes::changes::fail_backup;
 use shoal_rules::{Failure, no_cluster};
 use shoal_store::State;
 
@@ -35,14 +36,12 @@ impl Handler for EndClusterBackup {
         let Self { id, outcome } = self;
         let at = call.context.clock.now();
         change(call, |_, Cluster { backups, .. }| {
-            if backups.wanted.take_if(|wanted| *wanted == id).is_none() {
+            if backups.wanted != Some(id) {
                 return Ok(());
             }
             match outcome.clone() {
                 Ok(made) => backups.succeed(BackupRecord { id, at, made }),
-                Err(err) => {
-                    backups.last_failure = Some(status::Failure { id, at, reason: err.message })
-                }
+                Err(err) => fail_backup(backups, err.message, at),
             }
             Ok(())
         })
@@ -62,7 +61,7 @@ impl Handler for EndClusterCheck {
         let now = call.context.clock.now();
         change(call, |_, cluster| {
             if is_backed_up_to(cluster, &self.location) {
-                cluster.backups.checks.end(self.id, self.outcome.clone(), now);
+                cluster.backups.end_check(self.id, self.outcome.clone(), now);
             }
             Ok(())
         })

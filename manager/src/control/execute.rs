@@ -109,6 +109,7 @@ impl Context {
             ControlRequest::RehearseVolume(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateVolume(it) => it.handle(call).await?.into_frames(),
             ControlRequest::BackUpVolume(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::AcceptBackups(it) => it.handle(call).await?.into_frames(),
             ControlRequest::CheckRepository(it) => it.handle(call).await?.into_frames(),
             ControlRequest::CheckClusterBackup(it) => it.handle(call).await?.into_frames(),
             ControlRequest::EndClusterCheck(it) => it.handle(call).await?.into_frames(),

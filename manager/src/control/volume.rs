@@ -3,7 +3,8 @@
 use super::handler::{Call, Handler};
 use shoal_model::Volume;
 use shoal_model::control::request::{
-    BackUpVolume, CheckRepository, GetBackupCredentials, ListVolumes, RemoveVolume, UpdateVolume,
+    AcceptBackups, BackUpVolume, CheckRepository, GetBackupCredentials, ListVolumes, RemoveVolume,
+    UpdateVolume,
 };
 use shoal_model::volume::credentials::Credentials;
 use shoal_rules::Failure;
@@ -11,6 +12,7 @@ use shoal_rules::requests::volume::{
     backup, backup_credentials, policy_change, removal, repository_check, volume_to_change,
 };
 use shoal_rules::volumes::failover::with_verdict;
+use shoal_rules::volumes::hold::accept;
 use shoal_store::State;
 
 impl Handler for ListVolumes {
@@ -56,6 +58,13 @@ impl Handler for BackUpVolume {
 impl Handler for CheckRepository {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| Ok((repository_check(state, &self)?, ()));
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for AcceptBackups {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok((accept(state, &self, call.context.clock.now())?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }

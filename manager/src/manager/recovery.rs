@@ -102,8 +102,9 @@ pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryErro
 }
 
 /// Withdraws what a backup would otherwise bring back: join tokens that were rotated since, claims
-/// on DNS records and on floating addresses, and keys in the clear on a node that `is_sealed`. A
-/// backup of 0.1.0 that has volumes gets the feature level at which their stamps are compared.
+/// on DNS records and on floating addresses, the right to remove backups, and keys in the clear on
+/// a node that `is_sealed`. A backup of 0.1.0 that has volumes gets the feature level at which
+/// their stamps are compared.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -117,6 +118,7 @@ pub fn renew_backup(
     cluster.worker_secret.secret = ids.secret();
     cluster.manager_secret.secret = ids.secret();
     cluster.spec.autolock |= is_sealed;
+    cluster.spec.set_restored_at(Some(clock.now()));
     let mut actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
     actions.extend(records::forget_all(state));
     let mut restored = entrance::current(state);

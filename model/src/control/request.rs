@@ -705,6 +705,11 @@ requests! {
         /// Its address, or its id if another one has the same address.
         machine: String,
     } -> ();
+    /// Takes a repository as it is now, however it differs from the cluster's record.
+    AcceptBackups {
+        /// `None`: the cluster's state. That also tells a restored cluster that it is the real one.
+        volume_id: Option<VolumeId>,
+    } -> ();
 }
 
 impl ControlRequest {

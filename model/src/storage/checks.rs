@@ -1,6 +1,8 @@
 //! The checks of a repository, and the rehearsals of the cluster's own backup.
 
+use super::ledger::Inventory;
 use super::policy::{CHECK_EVERY_DEFAULT, CLUSTER_VERIFY_EVERY_DEFAULT};
+use crate::codec::Added;
 use crate::error::ReportedError;
 use crate::{OperationId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -41,6 +43,9 @@ pub struct CheckVerdict {
     pub share: Share,
     /// What restic says about the damage. `None`: it has found none.
     pub damage: Option<String>,
+    /// How the repository compares with the ledger. The leader moves this there.
+    #[serde(default, with = "Added::<10, 312>")]
+    pub inventory: Option<Box<Inventory>>,
 }
 
 /// One of the equal parts into which restic divides the data of a repository.
@@ -84,8 +89,8 @@ impl Share {
         let parts = u16::try_from(packs.div_ceil(Self::PACKS_MAX)).unwrap_or(u16::MAX);
         let of = parts.clamp(Self::PARTS_MIN, Self::PARTS_MAX);
         match last {
-            Some(CheckVerdict { share, damage: Some(_) }) => *share,
-            Some(CheckVerdict { share, damage: None }) => {
+            Some(CheckVerdict { share, damage: Some(_), .. }) => *share,
+            Some(CheckVerdict { share, damage: None, .. }) => {
                 Self { number: share.number % of + 1, of }
             }
             None => Self { number: 1, of },
@@ -194,7 +199,11 @@ mod tests {
     }
 
     fn verdict(number: u16, damage: Option<&str>) -> CheckVerdict {
-        CheckVerdict { share: Share { number, of: 20 }, damage: damage.map(str::to_owned) }
+        CheckVerdict {
+            share: Share { number, of: 20 },
+            damage: damage.map(str::to_owned),
+            inventory: None,
+        }
     }
 
     #[test]

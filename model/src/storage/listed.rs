@@ -1,5 +1,6 @@
 //! An entry of a repository's list of backups.
 
+use super::ledger::{Caveat, Seen, ShortId};
 use crate::codec::Added;
 use crate::{OperationId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -23,4 +24,14 @@ pub struct ListedBackup {
     /// All snapshots that have this same id are of one instant.
     #[serde(default, with = "Added::<9, 43>")]
     pub instant: Option<OperationId>,
+    #[serde(default, with = "Added::<10, 313>")]
+    pub caveat: Option<Caveat>,
+}
+
+impl ListedBackup {
+    /// What a ledger needs to judge it.
+    pub fn seen(&self) -> Option<Seen> {
+        let Self { at, backup_id, caveat, .. } = *self;
+        Some(Seen { snapshot: ShortId::of(&self.snapshot)?, at, backup_id, caveat })
+    }
 }

@@ -6,6 +6,7 @@
 pub mod checks;
 pub mod found;
 pub mod history;
+pub mod ledger;
 pub(crate) mod listed;
 pub mod policy;
 pub mod rehearsal;

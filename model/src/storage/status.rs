@@ -1,8 +1,9 @@
 //! What is known about a volume's data, and what is being done to it.
 
-use super::checks::Checks;
+use super::checks::{CheckVerdict, Checks};
 use super::found::{Doubt, LocalData};
 use super::history::{BackupHistory, KnownBackup};
+use super::ledger::{Inventory, Ledger};
 use super::policy::Repository;
 use super::rehearsal::Rehearsals;
 use crate::codec::{Added, Setting};
@@ -204,6 +205,9 @@ pub struct Backups {
     /// The first backup could not wait until the volume's service had settled, so another follows.
     #[serde(default, with = "Added::<10, 360>")]
     pub is_provisional: bool,
+    /// `None` until a backup or a check has ended at feature level 10.
+    #[serde(default, with = "Added::<10, 310>")]
+    pub ledger: Option<Box<Ledger>>,
 }
 
 /// What came before the backups that are too small.
@@ -263,13 +267,64 @@ impl Backups {
     }
 
     /// Ends the backup that is wanted, which has worked.
-    pub fn succeed(&mut self, record: BackupRecord) {
+    pub fn succeed(&mut self, mut record: BackupRecord) {
+        let ledger = self.ledger_mut();
+        ledger.note_attempt(record.id);
+        ledger.after_backup(record.made.inventory.take().map(|found| *found));
+        ledger.note(&record.made.snapshot, record.at);
         if self.last_success.is_none() {
             self.checks.began_at = record.at;
         }
         self.last_success = Some(record);
         self.last_failure = None;
         self.wanted = None;
+    }
+
+    /// Ends the backup that is wanted without a result, and returns its id.
+    pub fn abandon(&mut self) -> Option<OperationId> {
+        let id = self.wanted.take()?;
+        self.ledger_mut().note_attempt(id);
+        Some(id)
+    }
+
+    /// Notes the end of a check.
+    pub fn end_check(
+        &mut self,
+        id: OperationId,
+        mut outcome: Result<CheckVerdict, ReportedError>,
+        at: Timestamp,
+    ) {
+        if let Some(found) = outcome.as_mut().ok().and_then(|verdict| verdict.inventory.take()) {
+            self.ledger_mut().after_check(*found);
+        }
+        self.checks.end(id, outcome, at);
+    }
+
+    /// The ledger. A new one accepts all that was made before there were ledgers.
+    pub fn ledger_mut(&mut self) -> &mut Ledger {
+        self.ledger.get_or_insert_with(|| {
+            let mut ledger = Box::<Ledger>::default();
+            let made = self.last_success.iter().map(|record| (record.id, record.at));
+            let failed = self.last_failure.iter().map(|failure| (failure.id, failure.at));
+            for (id, at) in made.chain(failed) {
+                ledger.note_attempt(id);
+                ledger.inventory.accepted_until = at.max(ledger.inventory.accepted_until);
+            }
+            if let Some(record) = &self.last_success {
+                ledger.note(&record.made.snapshot, record.at);
+            }
+            ledger
+        })
+    }
+
+    /// Forgets all that was true only of the former repository. If backups `were_made` anywhere,
+    /// the new one may have some of them.
+    pub fn change_repository(&mut self, were_made: bool, now: Timestamp) {
+        if were_made || self.last_success.is_some() {
+            self.ledger_mut().start_over(now);
+        }
+        let ledger = self.ledger.take();
+        *self = Self { handled_until: now, wanted: self.wanted, ledger, ..Self::default() };
     }
 }
 
@@ -302,6 +357,9 @@ pub struct MadeBackup {
     /// one.
     #[serde(default, with = "Added::<9, 931>")]
     pub lacks_earlier: bool,
+    /// How the repository compares with the ledger. The leader moves this there.
+    #[serde(default, with = "Added::<10, 311>")]
+    pub inventory: Option<Box<Inventory>>,
 }
 
 impl From<&BackupRecord> for KnownBackup {

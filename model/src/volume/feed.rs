@@ -14,6 +14,7 @@ use crate::redacted::Redacted;
 use crate::secret::TaskFiles;
 use crate::storage::checks::CheckVerdict;
 use crate::storage::found::FoundData;
+use crate::storage::ledger::Hold;
 use crate::storage::policy::Repository;
 use crate::storage::rehearsal::RehearsalOutcome;
 use crate::storage::status::{Layout, MadeBackup, Serial, Shortage};
@@ -57,6 +58,9 @@ pub struct VolumeOrder {
     /// Only for a standby: for images that it still lacks, the credentials of their registry.
     #[serde(default, with = "Added::<10, 300>")]
     pub registry_auths: Vec<(String, Redacted<String>)>,
+    /// Only for the holder while a backup or a check is wanted.
+    #[serde(default, with = "Added::<10, 314>")]
+    pub backup_hold: Option<Hold>,
 }
 
 /// Another volume of the group of one that is being backed up.
@@ -160,7 +164,8 @@ pub struct VolumeReport {
     /// From a node with a standby copy: a part of it can't be read.
     #[serde(default, with = "Added::<9, 938>")]
     pub is_copy_damaged: bool,
-    /// From a node with a standby copy: the serial of the transfer that has brought it.
+    /// From a node with a standby copy: the serial of the transfer that has brought it. From a
+    /// holder that was put back: that of its last transfer to the standby with the newer copy.
     #[serde(default, with = "Added::<10, 292>")]
     pub copy_serial: Option<Serial>,
     /// From the holder: a standby that has had a transfer of which the holder's disk knows nothing.

@@ -12,7 +12,7 @@ pub mod sharing;
 mod tests;
 
 pub use crate::storage::support::{BtrfsSupport, Programs, VolumePlugin, VolumeSupport};
-pub use crate::storage::{checks, found, history, policy, rehearsal, status};
+pub use crate::storage::{checks, found, history, ledger, policy, rehearsal, status};
 pub use mounting::declaration;
 pub use policy::{
     BackupPolicy, CopyPolicy, Protection, Repository, Retention, Snapshots, VolumePolicy,

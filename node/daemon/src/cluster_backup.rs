@@ -17,9 +17,10 @@ use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::{Cluster, NodeId, OperationId, level};
 use shoal_rules::IdSource as _;
+use shoal_rules::volumes::hold::hold;
 use shoal_store::State;
 use shoal_volumes::VolumeError;
-use shoal_volumes::cluster_backup::{self, Contents, Found, SealedState};
+use shoal_volumes::cluster_backup::{self, Contents, Found, Order, SealedState};
 use shoal_wire::v1::cluster::StateSummary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -118,7 +119,7 @@ impl ClusterBackups<'_> {
             let work = async {
                 match trial {
                     Trial::Check => {
-                        let outcome = check(&state, repository).await.map_err(BackupError::report);
+                        let outcome = check(&state, node_id).await.map_err(BackupError::report);
                         ControlRequest::from(EndClusterCheck { id, location, outcome })
                     }
                     Trial::Rehearsal => {
@@ -219,9 +220,8 @@ impl ClusterBackups<'_> {
     }
 
     async fn make(&self, state: Arc<State>, node_id: NodeId) -> Result<MadeBackup, BackupError> {
-        let cluster = state.cluster().ok_or(BackupError::NoCluster)?;
-        let policy = cluster.backup_policy.as_ref().ok_or(BackupError::TurnedOff)?;
-        let credentials = state.credentials_of(&policy.repository)?;
+        let order = order(&state, node_id)?;
+        let credentials = state.credentials_of(&order.policy.repository)?;
         let at = SystemTime::now().into();
         // The state is worth more than any image, so it is backed up without those that can't be
         // had.
@@ -250,12 +250,7 @@ impl ClusterBackups<'_> {
             images,
             warning: warning.map(|text| printable(&text, TEXT_CHARS_MAX)),
         };
-        let made = cluster_backup::write(
-            (self.engine, node_id),
-            (cluster, policy),
-            &credentials,
-            contents,
-        );
+        let made = cluster_backup::write(self.engine, order, &credentials, contents);
         Ok(made.await?)
     }
 
@@ -287,11 +282,16 @@ impl ClusterBackups<'_> {
     }
 }
 
-async fn check(state: &State, repository: &Repository) -> Result<CheckVerdict, BackupError> {
-    let earlier = &state.cluster().ok_or(BackupError::NoCluster)?.backups.checks;
-    let credentials = state.credentials_of(repository)?;
-    let verdict = cluster_backup::check(&repository.location, &credentials, earlier).await;
-    Ok(verdict?)
+async fn check(state: &State, node_id: NodeId) -> Result<CheckVerdict, BackupError> {
+    let order = order(state, node_id)?;
+    let credentials = state.credentials_of(&order.policy.repository)?;
+    Ok(cluster_backup::check(order, &credentials).await?)
+}
+
+fn order(state: &State, node_id: NodeId) -> Result<Order<'_>, BackupError> {
+    let cluster = state.cluster().ok_or(BackupError::NoCluster)?;
+    let policy = cluster.backup_policy.as_ref().ok_or(BackupError::TurnedOff)?;
+    Ok(Order { cluster, policy, hold: hold(state, None), node_id })
 }
 
 fn wanted(state: &State) -> Option<OperationId> {

@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use crate::restic::{Content, Restic};
 use crate::retention::{INSTANT, WITH};
+use crate::review::{self, BACKUP, Expected, Review};
 use crate::round::{Member, Taken};
 use shoal_model::error::chain;
 use shoal_model::volume::checks::CheckVerdict;
@@ -25,8 +26,6 @@ pub(crate) const TAG: &str = "shoal-volume";
 /// The keys of the tags with the volume's name and its id.
 pub(crate) const NAME: &str = "volume";
 pub(crate) const ID: &str = "volume-id";
-/// The key of the tag with the id of the backup, which the volumes of a group share.
-pub(crate) const BACKUP: &str = "backup";
 /// The time in which the node that might create a repository until now has heard that it must stop.
 const HANDOVER: Duration = Duration::from_secs(2);
 /// How often a node looks whether another has created the repository.
@@ -48,12 +47,14 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
     let backup_tag = format!("{BACKUP}={id}");
     let is_repeated = others.iter().any(|other| other.has_backups)
         && !restic.snapshots(&format!("{id_tag},{backup_tag}"), false).await?.is_empty();
+    let expected = expected(context, &order, policy);
+    let mut review = Review::before_backup(&restic, &id_tag, expected).await;
     let restic = Arc::new(restic);
     let member = Member {
         volume: volume.clone(),
         policy: policy.clone(),
         restic: Arc::clone(&restic),
-        tag: id_tag.clone(),
+        review: review.clone(),
         scratch: context.data_root().join(SCRATCH).join(volume.id.to_string()),
         commands_turn: Arc::clone(&context.commands_turn),
         is_repeated,
@@ -73,12 +74,16 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
     let mut tags = vec![TAG.to_owned(), format!("{NAME}={}", volume.name), id_tag, backup_tag];
     tags.extend(others.iter().map(|other| format!("{WITH}={}", other.name)));
     tags.extend(is_instant.then(|| format!("{INSTANT}={id}")));
-    let (made, after) = if is_frozen {
+    tags.extend(review.caveat_tag());
+    let (mut made, after) = if is_frozen {
         tokio::join!(upload(&restic, capture, &tags, at), commands.end())
     } else {
         (upload(&restic, capture, &tags, at).await, commands.end().await)
     };
-    let removal = receipt.hand_in(made.as_ref().ok().cloned()).await;
+    if let Ok(made) = &mut made {
+        review.add(made, &tags, at);
+    }
+    let removal = receipt.hand_in(made.as_ref().ok().cloned(), review).await;
     let mut made = MadeBackup { split, lacks_earlier: begun.is_some(), ..made? };
     for warning in begun.into_iter().chain(after.err().map(|err| chain(&err))).chain(removal) {
         made.warn(&warning);
@@ -89,8 +94,18 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
 /// Checks the volume's repository.
 pub(crate) async fn check(context: &Context) -> Result<CheckVerdict> {
     let order = context.order.borrow().clone();
-    let (_, restic) = open_own(context, &order)?;
-    restic.examine(&order.volume.status.backups.checks).await
+    let (policy, restic) = open_own(context, &order)?;
+    review::check(&restic, &format!("{ID}={}", order.volume.id), expected(context, &order, policy))
+        .await
+}
+
+fn expected<'a>(context: &Context, order: &'a VolumeOrder, policy: &BackupPolicy) -> Expected<'a> {
+    Expected {
+        backups: &order.volume.status.backups,
+        keep: policy.keep,
+        hold: order.backup_hold,
+        node_id: context.node_id,
+    }
 }
 
 fn open_own<'a>(context: &Context, order: &'a VolumeOrder) -> Result<(&'a BackupPolicy, Restic)> {

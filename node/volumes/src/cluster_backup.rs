@@ -7,6 +7,7 @@
 use crate::error::{Result, VolumeError};
 use crate::restic::{Content, Restic, Snapshot};
 use crate::retention::{self, Series};
+use crate::review::{self, BACKUP, Expected, Review, caveat};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -16,8 +17,9 @@ use shoal_model::cluster::{Redacted, UnlockKey};
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
 use shoal_model::reference::Reference;
-use shoal_model::volume::checks::{CheckVerdict, Checks};
+use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::credentials::Credentials;
+use shoal_model::volume::ledger::Hold;
 use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::{Cluster, NodeId, Timestamp};
@@ -55,14 +57,41 @@ pub struct Contents {
     pub warning: Option<String>,
 }
 
-/// Makes a backup on the leader `node_id`, and removes those that are not kept.
+/// The cluster whose backups are made or checked.
+#[derive(Clone, Copy)]
+pub struct Order<'a> {
+    pub cluster: &'a Cluster,
+    pub policy: &'a ClusterBackupPolicy,
+    pub hold: Option<Hold>,
+    /// The leader, which does the work.
+    pub node_id: NodeId,
+}
+
+impl<'a> Order<'a> {
+    /// The tag that all of its snapshots have.
+    fn tag(self) -> String {
+        format!("{ID}={}", self.cluster.id)
+    }
+
+    const fn expected(self) -> Expected<'a> {
+        Expected {
+            backups: &self.cluster.backups,
+            keep: self.policy.keep,
+            hold: self.hold,
+            node_id: self.node_id,
+        }
+    }
+}
+
+/// Makes a backup, and removes those that are not kept.
 pub fn write<'a>(
-    (engine, node_id): (&'a EngineHandle, NodeId),
-    (cluster, policy): (&'a Cluster, &'a ClusterBackupPolicy),
+    engine: &'a EngineHandle,
+    order: Order<'a>,
     credentials: &'a Credentials,
     Contents { state, at, images, warning }: Contents,
 ) -> BoxFuture<'a, Result<MadeBackup>> {
     Box::pin(async move {
+        let Order { cluster, policy, node_id, .. } = order;
         let restic = Restic::new(&policy.repository.location, credentials)?.on_node(node_id);
         restic.keep_out_of(&engine.options().data_root).await?;
         let is_there = restic.exists().await?;
@@ -76,19 +105,22 @@ pub fn write<'a>(
             let head = stream::iter(head.concat().into_iter().map(Ok));
             Ok(head.chain(stream::poll_fn(move |context| archive.poll_recv(context))).boxed())
         };
-        let tags =
-            [TAG.to_owned(), format!("{ID}={}", cluster.id), format!("{IMAGES}={}", images.len())];
+        let mut review = Review::before_backup(&restic, &order.tag(), order.expected()).await;
+        let mut tags = vec![TAG.to_owned(), order.tag(), format!("{IMAGES}={}", images.len())];
+        tags.extend(cluster.backups.wanted.map(|id| format!("{BACKUP}={id}")));
+        tags.extend(review.caveat_tag());
         let mut made = restic.back_up(Content::File(FILE, &feed), &tags, at).await?;
+        review.add(&mut made, &tags, at);
         let series = Series {
             restic: &restic,
-            tag: &tags[1],
+            review: &review,
             keep: policy.keep,
             earlier: &cluster.backups,
             spared: vec![made.snapshot.clone()],
             is_live: false,
         };
         let mut warnings: Vec<_> = begun.into_iter().chain(warning).collect();
-        for removal in retention::choose(&[series], true, at).await {
+        for removal in retention::choose(&[series], true, at) {
             warnings.extend(removal.carry_out(&restic).await);
         }
         warnings.iter().for_each(|text| made.warn(text));
@@ -96,13 +128,15 @@ pub fn write<'a>(
     })
 }
 
-/// Checks the repository at `location`, after the `earlier` checks.
+/// Checks the repository.
 pub fn check<'a>(
-    location: &'a str,
+    order: Order<'a>,
     credentials: &'a Credentials,
-    earlier: &'a Checks,
 ) -> BoxFuture<'a, Result<CheckVerdict>> {
-    Box::pin(async move { Restic::new(location, credentials)?.examine(earlier).await })
+    Box::pin(async move {
+        let restic = Restic::new(&order.policy.repository.location, credentials)?;
+        review::check(&restic, &order.tag(), order.expected()).await
+    })
 }
 
 /// One backup in a repository.
@@ -133,6 +167,9 @@ impl Found {
                     "backups of several clusters, or several that fit, so `--snapshot` must name one",
                 ));
             }
+            if start.is_none() {
+                require_undisputed(&snapshot, &fitting)?;
+            }
             Ok(Self { restic, snapshot })
         })
     }
@@ -155,6 +192,22 @@ impl Found {
             Ok(())
         }))
     }
+}
+
+/// A drill and a server that was put back make the newest backups, of an old state.
+fn require_undisputed(newest: &Snapshot, earlier: &[Snapshot]) -> Result<()> {
+    let Some(doubt) = caveat(newest) else { return Ok(()) };
+    let line = |Snapshot { id, at, host, .. }: &Snapshot| {
+        format!("{id:.8} of {}, made on {host}", at.format("%F %T UTC"))
+    };
+    let plain = earlier.iter().rfind(|snapshot| caveat(snapshot).is_none());
+    let plain = plain.map(|plain| format!(", and the last without such doubt is {}", line(plain)));
+    Err(VolumeError::Failed(format!(
+        "the newest backup, {}, is {}{}: choose one with `--snapshot`",
+        line(newest),
+        doubt.describe(),
+        plain.unwrap_or_default()
+    )))
 }
 
 /// A file in a tar archive: its header, its content and its padding.

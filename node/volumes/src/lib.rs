@@ -13,7 +13,8 @@
 //! * `copies` keeps standby copies by sending snapshots of btrfs. Its streams can also carry a
 //!   move. `images` keeps the btrfs image of a volume large enough.
 //! * `backup` makes backups with the program restic (`restic`). `round` backs several volumes up as
-//!   of one instant, and `retention` chooses the old backups to remove.
+//!   of one instant. `review` compares the repository with the cluster's ledger, and says whether
+//!   any backup may be removed. `retention` then chooses them, with the help of `counts`.
 //! * `settling` tells the leader whether tasks take connections, which a first backup waits for.
 //! * `restore` reads the backups that the leader has chosen. `rehearsal` tests a backup by
 //!   restoring it to spare volumes and running the user's command on them, in a container that is
@@ -40,6 +41,7 @@ pub mod cluster_backup;
 mod commands;
 mod context;
 mod copies;
+mod counts;
 mod error;
 mod feed;
 mod former;
@@ -54,6 +56,7 @@ mod rehearsal;
 mod restic;
 mod restore;
 mod retention;
+mod review;
 mod round;
 mod settling;
 mod supervisor;

@@ -1,11 +1,12 @@
 //! Reads backups of volumes: their list, a whole one for a restore, or one file. The leader says
 //! which.
 
-use crate::backup::{BACKUP, ID, NAME, TAG, open};
+use crate::backup::{ID, NAME, TAG, open};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use crate::restic::{Restic, Snapshot};
 use crate::retention::{INSTANT, WITH};
+use crate::review::{BACKUP, caveat};
 use futures_util::future::BoxFuture;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -142,6 +143,7 @@ async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
             backup_id: snapshot.tag(BACKUP).and_then(|id| id.parse().ok()),
             with: snapshot.tags(WITH).collect(),
             instant: snapshot.tag(INSTANT).and_then(|id| id.parse().ok()),
+            caveat: caveat(&snapshot),
             snapshot: snapshot.id,
             at: snapshot.at,
             host: snapshot.host,

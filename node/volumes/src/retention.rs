@@ -4,19 +4,16 @@
 //! the time of its newest snapshot. It would split the instants of a group, and let a wrong date
 //! push good backups out.
 
+use crate::counts::{CLOCK_ERROR_MAX, counted, day};
 use crate::restic::{Restic, Snapshot};
-use futures_util::future::try_join_all;
-use parking_lot::Mutex;
+use crate::review::{Obstacle, Review};
 use shoal_model::Timestamp;
 use shoal_model::error::chain;
-use shoal_model::time::ClockWatch;
 use shoal_model::volume::Retention;
-use shoal_model::volume::checks::REPAIR_ADVICE;
 use shoal_model::volume::policy::KEEP_ALL_FOR_DEFAULT;
 use shoal_model::volume::status::Backups;
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 /// The key of the tag with the id of the backup, on snapshots that are of one instant with all
 /// others that have it.
@@ -24,22 +21,10 @@ pub(crate) const INSTANT: &str = "instant";
 /// The key of the tags with the names of the other volumes of the group.
 pub(crate) const WITH: &str = "with";
 
-/// How far the clock of the node that made an earlier backup may be ahead.
-const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
-const DAY_SECONDS: i64 = 24 * 3600;
-/// After the clock was set by more than [`CLOCK_ERROR_MAX`], no backup is removed for this long.
-const PAUSE_AFTER_JUMP: Duration = Duration::from_secs(24 * 3600);
-
-/// There is one wall clock, so the backups of volumes and those of the cluster share what is known
-/// about it.
-static CLOCK: Mutex<ClockWatch> = Mutex::new(ClockWatch::new(CLOCK_ERROR_MAX));
-static FIRST_LOOK: LazyLock<Instant> = LazyLock::new(Instant::now);
-
 /// The backups of one volume, or of the cluster's state.
 pub(crate) struct Series<'a> {
     pub(crate) restic: &'a Restic,
-    /// The tag that all of its snapshots have.
-    pub(crate) tag: &'a str,
+    pub(crate) review: &'a Review,
     pub(crate) keep: Retention,
     /// What was known before the newest backup.
     pub(crate) earlier: &'a Backups,
@@ -74,45 +59,24 @@ struct Entry {
     instant: Option<String>,
 }
 
-/// Whether the wall clock has jumped lately. The daemon calls this at its start too, to have a
-/// reading to compare with.
-pub(crate) fn is_clock_in_doubt() -> bool {
-    let elapsed = FIRST_LOOK.elapsed();
-    let mut clock = CLOCK.lock();
-    clock.look(SystemTime::now().into(), elapsed);
-    clock.since_jump(elapsed).is_some_and(|steady| steady < PAUSE_AFTER_JUMP)
-}
-
 /// Decides for each series of a group. `leader_time` is a recent time by another clock than this
 /// node's.
-pub(crate) async fn choose(
+pub(crate) fn choose(
     group: &[Series<'_>],
     is_whole_group: bool,
     leader_time: Timestamp,
 ) -> Vec<Removal> {
-    let mut removals: Vec<_> = group.iter().map(|_| Removal::default()).collect();
-    for (series, removal) in group.iter().zip(&mut removals) {
-        removal.warnings.extend(series.earlier.checks.damage().map(|_| {
-            format!(
-                "the repository is damaged, so this backup may not come back, and no old one is removed; {REPAIR_ADVICE}"
-            )
-        }));
+    let obstacles: Vec<_> = group.iter().map(|series| series.review.obstacle()).collect();
+    // The volumes of a group are restored together, so what stops one of them stops all.
+    if obstacles.iter().any(Option::is_some) {
+        return obstacles.into_iter().map(put_off).collect();
     }
-    if group.iter().all(|series| series.rules().keeps_all()) {
+    let mut removals: Vec<_> = group.iter().map(|_| Removal::default()).collect();
+    if group.iter().all(|series| series.keep.keeps_all()) {
         return removals;
     }
-    let listing: Vec<_> = group.iter().map(Series::history).collect();
-    let histories = match try_join_all(listing).await {
-        Ok(histories) => histories,
-        Err(err) => return put_off(removals, &chain(&err)),
-    };
+    let histories: Vec<_> = group.iter().map(Series::history).collect();
     let now = Timestamp::from(SystemTime::now());
-    if is_clock_in_doubt() {
-        return put_off(
-            removals,
-            "this node's clock has jumped within the last day; check that it is right",
-        );
-    }
     let unkept = unkept(&histories, is_whole_group, now, leader_time.min(now));
     for (index, (removal, snapshots)) in removals.iter_mut().zip(unkept).enumerate() {
         let future = histories[index].entries.last().filter(|entry| entry.is_from_future(now));
@@ -126,10 +90,9 @@ pub(crate) async fn choose(
 }
 
 /// Removes nothing, and says why.
-fn put_off(mut removals: Vec<Removal>, why: &str) -> Vec<Removal> {
-    let warning = format!("old backups are not removed: {why}");
-    removals.iter_mut().for_each(|removal| removal.warnings.push(warning.clone()));
-    removals
+fn put_off(obstacle: Option<Obstacle>) -> Removal {
+    let warning = obstacle.map(|why| format!("old backups are not removed: {why}"));
+    Removal { warnings: Vec::from_iter(warning), ..Removal::default() }
 }
 
 impl Removal {
@@ -150,20 +113,14 @@ impl Removal {
 }
 
 impl Series<'_> {
-    /// In a damaged repository any old backup may be the last one that is whole.
-    fn rules(&self) -> Retention {
-        if self.earlier.checks.damage().is_some() { Retention::default() } else { self.keep }
-    }
-
-    async fn history(&self) -> crate::error::Result<History<'_>> {
-        let snapshots = self.restic.snapshots(self.tag, true).await?;
-        let entry = |snapshot: Snapshot| Entry {
+    fn history(&self) -> History<'_> {
+        let entry = |snapshot: &Snapshot| Entry {
             instant: snapshot.tag(WITH).and(snapshot.tag(INSTANT)),
             at: snapshot.at,
-            id: snapshot.id,
+            id: snapshot.id.clone(),
         };
-        let entries = snapshots.into_iter().map(entry).collect();
-        Ok(History { entries, keep: self.rules(), spared: &self.spared, is_live: self.is_live })
+        let entries = self.review.own().map(entry).collect();
+        History { entries, keep: self.keep, spared: &self.spared, is_live: self.is_live }
     }
 
     /// Pruning reads all trees and locks all writers out, so it is done once a day, and again after
@@ -171,7 +128,7 @@ impl Series<'_> {
     fn is_pruning_due(&self, now: Timestamp) -> bool {
         let Some(last) = &self.earlier.last_success else { return false };
         let had_trouble = last.made.warning.is_some() && self.earlier.shrinkage.is_none();
-        !self.rules().keeps_all() && (day(last.at) != day(now) || had_trouble)
+        !self.keep.keeps_all() && (day(last.at) != day(now) || had_trouble)
     }
 }
 
@@ -213,8 +170,8 @@ fn unkept(
                 || (!is_whole_group && entry.instant.is_some())
         }));
         let real = entries.iter().rev().filter(|entry| !entry.is_from_future(now));
-        kept.extend(counted(&Vec::from_iter(real.clone()), *keep));
-        kept.extend(counted(&Vec::from_iter(real.filter(is_whole)), *keep));
+        kept.extend(counted(&Vec::from_iter(real.clone()), *keep, |entry| entry.at));
+        kept.extend(counted(&Vec::from_iter(real.filter(is_whole)), *keep, |entry| entry.at));
     }
     let kept_ids: BTreeSet<_> = kept.iter().map(|entry| &entry.id).collect();
     let kept_instants: BTreeSet<_> =
@@ -230,33 +187,11 @@ fn unkept(
     group.iter().map(of_history).collect()
 }
 
-/// The entries that the counts keep: the newest of each of the last periods that have any, in UTC.
-fn counted<'a>(newest_first: &[&'a Entry], keep: Retention) -> Vec<&'a Entry> {
-    type Period = fn(&Entry) -> String;
-    let periods: [(u32, Period); 6] = [
-        (keep.last, |entry| entry.id.clone()),
-        (keep.hourly, |entry| entry.at.format("%F %H")),
-        (keep.daily, |entry| entry.at.format("%F")),
-        // 1970 began on a Thursday, and weeks begin on Mondays.
-        (keep.weekly, |entry| (day(entry.at) + 3).div_euclid(7).to_string()),
-        (keep.monthly, |entry| entry.at.format("%Y-%m")),
-        (keep.yearly, |entry| entry.at.format("%Y")),
-    ];
-    let mut kept = Vec::new();
-    for (count, period) in periods {
-        let runs = newest_first.chunk_by(|newer, older| period(newer) == period(older));
-        kept.extend(runs.take(count as usize).map(|run| run[0]));
-    }
-    kept
-}
-
-fn day(time: Timestamp) -> i64 {
-    time.seconds().div_euclid(DAY_SECONDS)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::counts::DAY_SECONDS;
+    use std::time::Duration;
 
     const COUNTS_ONLY: Retention = Retention {
         last: 0,

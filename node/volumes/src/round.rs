@@ -10,6 +10,7 @@ use crate::commands::{Commands, Turn};
 use crate::error::{Result, VolumeError};
 use crate::restic::Restic;
 use crate::retention::{self, Series};
+use crate::review::Review;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -57,8 +58,7 @@ pub(crate) struct Member {
     pub(crate) volume: Volume,
     pub(crate) policy: BackupPolicy,
     pub(crate) restic: Arc<Restic>,
-    /// The tag that all of its snapshots have.
-    pub(crate) tag: String,
+    pub(crate) review: Review,
     pub(crate) scratch: PathBuf,
     pub(crate) commands_turn: Turn,
     /// An attempt that was cut short has left a snapshot with this backup's id, of another instant.
@@ -93,6 +93,8 @@ struct Arrival {
 struct Upload {
     /// `None`: it has failed.
     made: Option<MadeBackup>,
+    /// The member's review, with the new snapshot.
+    review: Option<Review>,
     /// Takes the trouble with removing old backups. The report of the backup waits until this is
     /// used or dropped.
     warnings: Option<oneshot::Sender<Vec<String>>>,
@@ -144,9 +146,9 @@ impl Seat {
 impl Receipt {
     /// Waits for the removal of old backups unless the other uploads take long, and returns the
     /// trouble with that.
-    pub(crate) async fn hand_in(self, made: Option<MadeBackup>) -> Vec<String> {
+    pub(crate) async fn hand_in(self, made: Option<MadeBackup>, review: Review) -> Vec<String> {
         let (warnings, removal) = oneshot::channel();
-        drop(self.0.send(Upload { made, warnings: Some(warnings) }));
+        drop(self.0.send(Upload { made, review: Some(review), warnings: Some(warnings) }));
         removal.await.unwrap_or_default()
     }
 }
@@ -233,7 +235,10 @@ async fn take(
 async fn await_uploads(members: Vec<(Member, oneshot::Receiver<Upload>)>) -> Vec<(Member, Upload)> {
     let mut running = FuturesUnordered::new();
     for (member, upload) in members {
-        running.push(async move { (member, upload.await.unwrap_or_default()) });
+        running.push(async move {
+            let mut upload = upload.await.unwrap_or_default();
+            (Member { review: upload.review.take().unwrap_or(member.review), ..member }, upload)
+        });
     }
     let mut ended: Vec<(Member, Upload)> = Vec::new();
     loop {
@@ -253,7 +258,7 @@ async fn remove_old(ended: Vec<(Member, Upload)>, is_whole_group: bool) {
     if uploads.iter().all(|upload| upload.made.is_none()) {
         return;
     }
-    for (Member { volume, policy, restic, tag, .. }, upload) in members.iter().zip(uploads) {
+    for (Member { volume, policy, restic, review, .. }, upload) in members.iter().zip(uploads) {
         let earlier = &volume.status.backups;
         let shrinkage = upload.made.as_ref().map_or(earlier.shrinkage.clone(), |made| {
             earlier.shrinkage_after(made.size_bytes, policy.size_bytes_min)
@@ -262,7 +267,7 @@ async fn remove_old(ended: Vec<(Member, Upload)>, is_whole_group: bool) {
         let good = shrinkage.and_then(|shrinkage| shrinkage.good_snapshot);
         all.push(Series {
             restic,
-            tag,
+            review,
             keep: policy.keep,
             earlier,
             spared: newest.map(|made| made.snapshot).into_iter().chain(good).collect(),
@@ -271,7 +276,7 @@ async fn remove_old(ended: Vec<(Member, Upload)>, is_whole_group: bool) {
         replies.push(upload.warnings);
         leader_time = leader_time.max(earlier.handled_until);
     }
-    let removals = retention::choose(&all, is_whole_group, leader_time).await;
+    let removals = retention::choose(&all, is_whole_group, leader_time);
     // A removal locks its repository, so there is one for each. None waits for that of another
     // repository.
     let mut repositories: Vec<(&Restic, retention::Removal, Vec<_>)> = Vec::new();

@@ -71,7 +71,7 @@ impl VolumeSupervisor {
     /// `runtime` makes the containers of rehearsals, and fetches images for standby copies. It must
     /// not share its directory of secrets with that of the agent.
     pub fn new(engine: EngineHandle, runtime: EngineRuntime) -> Self {
-        crate::retention::is_clock_in_doubt();
+        crate::review::is_clock_in_doubt();
         let data_root = engine.options().data_root.clone();
         shoal_spawn::spawn_blocking(move || crate::backup::clear_scratch(&data_root));
         Self {

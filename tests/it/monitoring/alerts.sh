@@ -235,6 +235,17 @@ backups() {
     shoal volume backup data --check --max-pause 10m
     ended backup_pause_long data
 
+    mkdir taken && mv repository/snapshots/* taken
+    shoal volume backup data
+    began backups_missing data
+    shoal volume backup data --accept
+    ended backups_missing data
+    mv taken/* repository/snapshots
+    shoal volume backup data
+    began backups_unknown data
+    shoal volume backup data --accept
+    ended backups_unknown data
+
     shoal swarm backup --to "$PWD/cluster" --check-every 1s --verify-every 1s
     mv cluster/config config
     began repository_unchecked cluster
@@ -247,6 +258,14 @@ backups() {
     began repository_damaged cluster
     cp -r sound/. cluster/data
     ended repository_damaged cluster
+
+    shoal swarm backup --off
+    shoal swarm backup --key-file state.key state.bak
+    shoal leave --force
+    shoal swarm restore --key-file state.key state.bak
+    began cluster_restored cluster
+    shoal swarm backup --accept
+    ended cluster_restored cluster
 }
 
 labels() {

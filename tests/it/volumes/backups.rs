@@ -1,4 +1,5 @@
-//! Backups of volumes and of the cluster. The scripts are `backups.sh` and `pauses.sh`.
+//! Backups of volumes and of the cluster. The scripts are `backups.sh`, `ledger.sh` and
+//! `pauses.sh`.
 
 use crate::harness::story::tell;
 use crate::harness::{with_cluster, with_disks};
@@ -34,6 +35,11 @@ mod ci {
     #[test]
     fn root_state_images_and_volumes_come_back_on_empty_machines() {
         story(1, 2, "disaster");
+    }
+
+    #[test]
+    fn root_backups_survive_a_server_that_is_put_back_and_a_drill_and_their_loss_is_noticed() {
+        with_cluster(1, 0, async |test| tell(test, "volumes/ledger", &[]).await);
     }
 
     #[test]

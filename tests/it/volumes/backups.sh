@@ -171,7 +171,8 @@ HOSTILE
     is ours cat "$(data worker1 jailed)/reached" victim
 
     restic -r repository backup --time '2099-01-01 00:00:00' --tag "volume-id=$(volume db '{{.ID}}')" victim
-    has 'from the future' shoal volume backup db --keep-last 1 --keep-all-for 0
+    has 'does not remember' shoal volume backup db --keep-last 1 --keep-all-for 0
+    has 'from the future' shoal volume backup db --accept
     restic -r repository forget --path "$PWD/victim" latest
     shoal volume backup db
 
@@ -314,7 +315,7 @@ disaster() {
     done
     soon is 'bare bare' cat "$(data manager1 bare)/log"
     shoal volume backup db
-    shoal swarm backup 2>warnings
+    shoal swarm backup --accept 2>warnings
     no_match WARNING warnings
     shoal swarm backup --off
     refused --to shoal swarm backup

@@ -33,7 +33,7 @@ choice() {
     local later
     later=$(date +%s.%N)
     mark second db
-    shoal volume backup db
+    shoal volume backup db --accept
 
     # The backups of other volumes of this name are pointed out, if they are earlier than this one or newer.
     local earlier
@@ -259,18 +259,18 @@ STACK
     is '' shoal secret ls -q
 
     # A restore that fails starts no service. The user can still begin empty, which costs no backup.
-    mv "$RESTIC_REPOSITORY/data" packs
+    mkdir index && mv "$RESTIC_REPOSITORY"/index/* index
     refused 'failed to restore volume' deploy --restore
     is '' shoal svc ls -q
     soon is 'idle idle' shoal volume inspect --cluster -f '{{if not .Operation}}idle{{end}}' shop_data shop_wal
-    mv -T packs "$RESTIC_REPOSITORY/data"
+    mv index/* "$RESTIC_REPOSITORY/index"
     script -qec "$SHOAL --host $DOCKER_HOST stack deploy -c shop.yaml shop" /dev/null <<<empty
     first_backup
     is 'new new' marks shop_data shop_wal
 
     # The cluster goes on without the client, and the command can be repeated.
     lose_all
-    refused 'several volumes of that name' deploy --restore
+    refused 'from several sources' deploy --restore
     has 'Volume `shop_wal` gets snapshot' deploy --restore="$good" --detach
     deploy --restore="$good"
     is 'orders orders' shoal svc exec shop_db cat /data/mark /wal/mark

@@ -76,10 +76,13 @@ export const backupOutcome = (read: Read<Backups>, id: string, what: string) =>
   });
 
 /** Says how the last check has ended, and throws unless the repository is sound. */
-export function checkVerdict({ Last, Failed }: V1["RepositoryChecks"], what: string) {
+export function checkVerdict(checks: V1["RepositoryChecks"], what: string) {
+  const { Last, Failed, Missing, Unknown } = checks;
   if (Failed) throw new Error(`The check of the repository of ${what} failed: ${Failed.Reason}`);
   if (!Last) throw new Error(`The check was given up, because the settings of ${what} changed.`);
   if (Last.Damage) throw new Error(`The repository of ${what} is damaged: ${Last.Damage}`);
+  if (Missing) throw new Error(`The repository of ${what} lacks ${Missing}.`);
+  if (Unknown) throw new Error(`The cluster does not remember ${Unknown} of ${what}.`);
   return `The repository of ${what} is sound. All of its data is there, and part ${Last.Part} of ${Last.Parts} was read.`;
 }
 

@@ -52,12 +52,15 @@ export function LastBackup({ of, brief }: { of: Backups; brief?: boolean }) {
   );
 }
 
-export function LastCheck({ checks: { Last, Running, Failed } }: { checks: Backups["Checks"] }) {
+export function LastCheck({ checks }: { checks: Backups["Checks"] }) {
+  const { Last, Running, Failed, Missing, Unknown } = checks;
   const verdict = Last?.Damage ? <Badge {...state("bad", "damaged")} /> : "found no damage";
   return (
     <>
       <Latest at={Last?.At} running={Running} failed={Failed} detail={Last && verdict} />
       {Last?.Damage && <Reason text={Last.Damage} />}
+      {Missing && <Reason text={`The repository lacks ${Missing}.`} />}
+      {Unknown && <Reason text={`The cluster does not remember ${Unknown}.`} />}
     </>
   );
 }

@@ -316,6 +316,10 @@ pub(crate) struct BackupArgs {
     /// Check the repository and rehearse a restore now, instead of making a backup
     #[arg(long, conflicts_with_all = ["off", "key_file", "force", "file"])]
     pub(crate) check: bool,
+    /// First tell a restored cluster that it is the real one, and may remove old backups. Any other
+    /// cluster takes its repository as it is, with unknown or missing backups
+    #[arg(long, conflicts_with_all = ["off", "key_file", "force", "file"])]
+    pub(crate) accept: bool,
     /// File with the key that encrypts FILE; created if it does not exist
     #[arg(long, value_name = "FILE", requires = "file", conflicts_with_all = ["StateBackupFlags", "off"])]
     pub(crate) key_file: Option<PathBuf>,

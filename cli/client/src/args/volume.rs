@@ -167,6 +167,10 @@ pub(crate) struct BackupArgs {
     /// Check the repository now, instead of making a backup
     #[arg(long, conflicts_with = "off")]
     pub(crate) check: bool,
+    /// First take the repository as it is: give up missing backups, and let unknown ones be removed
+    /// like the others
+    #[arg(long, conflicts_with = "off")]
+    pub(crate) accept: bool,
     #[command(flatten)]
     pub(crate) target: VolumeArg,
 }

@@ -19,10 +19,11 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
-    let BackupArgs { settings, off, check, key_file, force, file } = args;
+    let BackupArgs { settings, off, check, accept, key_file, force, file } = args;
     let Some((key_file, file)) = key_file.zip(file) else {
         return match off {
             true => cluster_backup::turn_off(client).await,
+            false if accept => cluster_backup::accept(client, settings, check).await,
             false => cluster_backup::back_up(client, settings, check).await,
         };
     };
@@ -94,6 +95,10 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
              Then let tasks start: `shoal node update --availability active NODE`\n",
         )?;
     }
+    print(
+        "The cluster goes on making backups, but removes none, because this may be a drill. If the original is\n\
+         gone for good, say so once the data is back: `shoal swarm backup --accept`\n",
+    )?;
     let swarm: Swarm = client.get(&["swarm"]).json().await?;
     if swarm.spec.encryption_config.auto_lock_managers == Some(true) {
         authority::unlock_key(client, false, false).await?;

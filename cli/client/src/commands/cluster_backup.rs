@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use crate::render::volumes::{size, verdict};
 use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::v1::cluster_backup::{
-    BACK_UP, CHECK, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF,
+    ACCEPT, BACK_UP, CHECK, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF,
 };
 use shoal_wire::v1::volume::NewBackup;
 use std::time::Duration;
@@ -18,6 +18,21 @@ const LOOK_PERIOD: Duration = Duration::from_millis(200);
 pub(super) async fn turn_off(client: &Client) -> Result<()> {
     retry(client, || client.v1(&TURN_OFF, &[]).send()).await?;
     print("The cluster's state is no longer backed up. Its backups stay.\n")
+}
+
+/// Goes on as [`back_up`] if the state has a repository. A cluster that was restored from a file
+/// may back up only its volumes.
+pub(super) async fn accept(
+    client: &Client,
+    flags: StateBackupFlags,
+    only_checks: bool,
+) -> Result<()> {
+    retry(client, || client.v1(&ACCEPT, &[]).send()).await?;
+    eprintln!("This cluster counts as the real one, and takes the earlier backups for its own.");
+    if flags.to.is_none() && inspect(client).await?.policy.is_none() {
+        return Ok(());
+    }
+    back_up(client, flags, only_checks).await
 }
 
 /// Stores the flags that were given, backs up or only checks, and waits.

@@ -70,6 +70,8 @@ fn backup(volume: &Volume, now: Timestamp) -> Vec<String> {
     let news = volume.running_backup.as_ref().map(|_| "running").or(failed);
     let damage = volume.checks.last.as_ref().and_then(|check| check.damage.as_ref());
     let words = news.into_iter().chain(damage.map(|_| "repository damaged"));
+    let words = words.chain(volume.checks.missing.as_ref().map(|_| "backups missing"));
+    let words = words.chain(volume.checks.unknown.as_ref().map(|_| "unknown backups"));
     last.into_iter().chain(words.map(str::to_owned)).chain(rehearsal(volume, now)).collect()
 }
 
@@ -100,11 +102,19 @@ pub(crate) fn verdict(checks: &RepositoryChecks, what: &str) -> Result<String, C
         ))
     };
     let check = checks.last.as_ref().ok_or_else(given_up)?;
-    match &check.damage {
-        Some(damage) => Err(CliError::Refused(format!(
+    match (&check.damage, &checks.missing, &checks.unknown) {
+        (Some(damage), ..) => Err(CliError::Refused(format!(
             "the repository of {what} is damaged; {REPAIR_ADVICE}: {damage}"
         ))),
-        None => Ok(format!(
+        (None, Some(missing), _) => Err(CliError::Refused(format!(
+            "the repository of {what} lacks {missing} that this cluster has made and not removed: \
+             bring the files back, or give them up with `--accept`"
+        ))),
+        (None, None, Some(unknown)) => Err(CliError::Refused(format!(
+            "the repository of {what} is not damaged, but has {unknown} that this cluster does \
+             not remember: see `shoal status`"
+        ))),
+        (None, None, None) => Ok(format!(
             "The repository of {what} is sound: nothing is missing. Each check also reads back a part of the data, and this one read part {} of {}.\n",
             check.part, check.parts
         )),

@@ -31,6 +31,11 @@ pub const CHECK: Endpoint<(), (), NewBackup> = Endpoint::new(
     "/swarm/backups/checks",
     "Begins a check of the repository with the cluster's state, and a rehearsal of its last backup.",
 );
+pub const ACCEPT: Endpoint = Endpoint::new(
+    Method::Post,
+    "/swarm/backups/accept",
+    "Tells a restored cluster that it is the real one. Any other takes the repository with its state as it is now.",
+);
 pub const RESTORE: Endpoint<StateSummary, RestoreQuery, StateSource> = Endpoint::new(
     Method::Post,
     "/swarm/backups/restore",

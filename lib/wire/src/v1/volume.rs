@@ -69,6 +69,11 @@ pub const CHECK: Endpoint<(), (), NewBackup> = Endpoint::new(
     "/volumes/{name}/checks",
     "Begins a check of the volume's repository. The volume shows how it ends.",
 );
+pub const ACCEPT: Endpoint = Endpoint::new(
+    Method::Post,
+    "/volumes/{name}/backups/accept",
+    "Takes the volume's repository as it is now: unknown backups become the cluster's own, and missing ones are given up.",
+);
 pub const BACKUPS: Endpoint<Vec<ListedBackup>, BackupsQuery> = Endpoint::new(
     Method::Get,
     "/backups",
@@ -261,6 +266,10 @@ objects! {
         last: Option<FinishedCheck>,
         /// A later check that has come to none.
         failed: Option<FailedBackup>,
+        /// The backups that the cluster has made and not removed, and that are gone, in words.
+        missing: Option<String>,
+        /// The backups that the cluster does not remember, in words.
+        unknown: Option<String>,
     }
 
     /// A check of a repository. It has looked at all of its structure, and has read one part of its

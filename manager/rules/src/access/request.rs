@@ -110,6 +110,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         | Is::BackUpCluster(_)
         | Is::EndClusterBackup(_)
         | Is::CheckClusterBackup(_)
+        | Is::AcceptBackups(_)
         | Is::EndClusterCheck(_)
         | Is::EndClusterRehearsal(_)
         | Is::UpdateNode(_)

@@ -20,6 +20,7 @@ pub fn updated(
     // Only a cluster that has read labels since 0.1.0 is unreviewed, and none returns to that.
     request.spec.traefik.is_reviewed |= stored.spec.traefik.is_reviewed
         || (request.spec.traefik_labels && !stored.spec.traefik_labels);
+    request.spec.set_restored_at(stored.spec.restored_at());
     // An earlier attempt may have made the change. Generating another token or key does no harm to
     // a caller that wants a new one.
     let has_effect = repeated && *request.spec == stored.spec;

@@ -3,7 +3,6 @@
 use crate::{Failure, validate};
 use shoal_model::control::request::SetClusterBackup;
 use shoal_model::volume::checks::StateRehearsals;
-use shoal_model::volume::status::Backups;
 use shoal_model::{Cluster, OperationId, Timestamp};
 use shoal_store::State;
 
@@ -40,7 +39,8 @@ pub fn set_policy(
     own.map_or(Ok(()), |own| state.check_cluster_repository(own)).map_err(Failure::invalid)?;
     // The records are about one repository.
     if before.map(|it| it.repository.location).as_ref() != own.map(|it| &it.location) {
-        cluster.backups = Backups { handled_until: now, ..Backups::default() };
+        cluster.backups.abandon();
+        cluster.backups.change_repository(true, now);
         cluster.rehearsals = StateRehearsals::default();
     }
     Ok(())
@@ -59,6 +59,7 @@ pub fn want_backup(cluster: &mut Cluster, id: OperationId, now: Timestamp) -> Re
         backups.last_failure.as_ref().map(|failure| failure.id),
     ];
     if backups.wanted != Some(id) && !ended.contains(&Some(id)) {
+        backups.abandon();
         (backups.wanted, backups.handled_until) = (Some(id), now);
     }
     Ok(())

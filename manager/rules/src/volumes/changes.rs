@@ -98,7 +98,7 @@ pub fn forget_history(volume: &mut Volume, epoch: u64, now: Timestamp) {
 
 /// Ends the backup that is wanted, if there is one.
 pub fn fail_backup(backups: &mut Backups, reason: String, at: Timestamp) {
-    if let Some(id) = backups.wanted.take() {
+    if let Some(id) = backups.abandon() {
         backups.last_failure = Some(Failure { id, at, reason });
     }
 }
@@ -156,8 +156,7 @@ pub fn set_policy(volume: &mut Volume, policy: VolumePolicy, is_by_deployer: boo
     let status = &mut volume.status;
     let [before, after] = [&old, new].map(|it| it.backup.as_ref());
     if before.map(|it| &it.repository.location) != after.map(|it| &it.repository.location) {
-        let wanted = status.backups.wanted;
-        status.backups = Backups { handled_until: now, wanted, ..Backups::default() };
+        status.backups.change_repository(!status.history.known.is_empty(), now);
         fail_backup(&mut status.backups, "the volume's repository was changed".to_owned(), now);
     } else if before.map(|it| &it.schedule) != after.map(|it| &it.schedule) {
         // The past times of a new schedule were not missed.

@@ -5,6 +5,7 @@
 
 use shoal_model::volume::feed::ListedBackup;
 use shoal_model::volume::history::{BackupHistory, Judged, KnownBackup, SnapshotStanding};
+use shoal_model::volume::ledger::{Caveat, Maker};
 use shoal_model::volume::restore::Pick;
 use shoal_model::{OperationId, Timestamp, Volume};
 use std::cmp::Reverse;
@@ -44,6 +45,8 @@ pub(crate) struct Candidates<'a> {
     history: Option<BackupHistory>,
     /// The backup that is being made, whose snapshot may be there before the leader hears of it.
     running: Option<OperationId>,
+    /// The ids of the snapshots which suggest that the cluster was put back, or has a clone.
+    unremembered: BTreeSet<&'a String>,
 }
 
 impl Criteria<'_> {
@@ -70,7 +73,13 @@ impl<'a> Candidates<'a> {
             None => listed.iter().map(|backup| Judged::foreign(backup)).collect(),
         };
         judged.sort_by_key(|entry| Reverse(entry.at));
-        Self { judged, history, running: volume.and_then(|volume| volume.status.backups.wanted) }
+        let unremembered = judged
+            .iter()
+            .filter(|entry| volume.is_some_and(|volume| is_unremembered(volume, entry)))
+            .map(|entry| &entry.backup.snapshot)
+            .collect();
+        let running = volume.and_then(|volume| volume.status.backups.wanted);
+        Self { judged, history, running, unremembered }
     }
 
     /// Whether any of the snapshots claims to be of this very volume.
@@ -113,7 +122,9 @@ impl<'a> Candidates<'a> {
         if let Some(doubt) = self.doubt(criteria) {
             return Err(Objection::InDoubt(doubt));
         }
-        let ranked = self.acceptable(criteria);
+        let mut ranked = self.acceptable(criteria);
+        // A group may fall back on an older backup, which must not be a drill's either.
+        ranked.retain(|entry| entry.index.is_some() || entry.backup.caveat.is_none());
         if ranked.is_empty() {
             let reason = "the cluster knows none of these backups to be of this volume";
             return Err(Objection::InDoubt(self.listing(reason, &in_range, criteria)));
@@ -123,9 +134,36 @@ impl<'a> Candidates<'a> {
 
     /// Why the best backup can't be taken without asking.
     pub(crate) fn doubt(&self, criteria: &Criteria<'_>) -> Option<String> {
-        if matches!(criteria.pick, Pick::Snapshot(_) | Pick::Newest) {
+        match criteria.pick {
+            Pick::Snapshot(_) => None,
+            Pick::Newest => self.caveat(criteria),
+            Pick::Undisputed | Pick::Known => {
+                self.dispute(criteria).or_else(|| self.caveat(criteria))
+            }
+        }
+    }
+
+    /// The doubt that the maker of the best backup has had itself. A drill and a server that was
+    /// put back make the newest backups, of old data.
+    fn caveat(&self, criteria: &Criteria<'_>) -> Option<String> {
+        let acceptable = self.acceptable(criteria);
+        let best = acceptable.first()?;
+        let caveat = best.backup.caveat?;
+        let may_be_stale = caveat == Caveat::Disputed
+            && *criteria.pick == Pick::Newest
+            && !self.unremembered.is_empty();
+        if best.standing == SnapshotStanding::Known && !may_be_stale {
             return None;
         }
+        let plain = acceptable.iter().filter(|entry| entry.backup.caveat.is_none());
+        let shown = Vec::from_iter([best].into_iter().chain(plain).copied());
+        let reason =
+            "its newest backup may not have the newest data, so `--snapshot` must name one";
+        Some(self.listing(reason, &shown, criteria))
+    }
+
+    /// Where the repository contradicts the cluster's record, or itself.
+    fn dispute(&self, criteria: &Criteria<'_>) -> Option<String> {
         let mut shown = self.in_range(criteria);
         let Some(history) = &self.history else {
             let newest = shown.first()?;
@@ -139,11 +177,18 @@ impl<'a> Candidates<'a> {
             return Some(self.listing(reason, &shown, criteria));
         };
         let best = *self.acceptable(criteria).first().filter(|_| *criteria.pick != Pick::Known)?;
-        shown.retain(|entry| entry.standing == SnapshotStanding::Unrecorded && entry.at > best.at);
+        shown.retain(|entry| {
+            (entry.standing == SnapshotStanding::Unrecorded && entry.at > best.at)
+                || self.unremembered.contains(&entry.backup.snapshot)
+        });
         let reason = if shown.is_empty() {
             let lost = lost_backup(history, &best, criteria)?;
             let id = short(&lost.snapshot);
             format!("the repository lacks its last backup, {id} of {}", time(lost.at))
+        } else if shown.iter().all(|entry| entry.at <= best.at) {
+            "the repository has backups that the cluster does not remember, and they may have \
+             newer data than its last one"
+                .to_owned()
         } else {
             "the repository has newer backups with its id than the cluster knows it to have made"
                 .to_owned()
@@ -226,9 +271,22 @@ impl<'a> Candidates<'a> {
                 short(snapshot),
                 time(entry.at)
             );
+            text.extend(entry.backup.caveat.map(|caveat| format!(", {}", caveat.describe())));
         }
         text
     }
+}
+
+/// Whether the cluster has neither ordered nor accepted a snapshot with the volume's id. The list
+/// may be of an earlier repository, whose old snapshots the ledger knows nothing about.
+fn is_unremembered(volume: &Volume, entry: &Judged<'_>) -> bool {
+    let (Some(ledger), Some(seen)) = (&volume.status.backups.ledger, entry.backup.seen()) else {
+        return false;
+    };
+    let was_found = ledger.inventory.unknown.is_some_and(|found| found.newest == seen.snapshot);
+    entry.backup.volume_id == Some(volume.id)
+        && (was_found || entry.standing == SnapshotStanding::Unrecorded)
+        && ledger.maker_of(&seen) == Maker::Unknown
 }
 
 /// The last backup in the history, if it is later than the `best` that the repository has. Before a

@@ -203,6 +203,7 @@ mod tests {
                 volume_id: Some(VolumeId::from_bits(word.as_bytes()[0].into())),
                 host: "old".to_owned(),
                 backup_id: None,
+                caveat: None,
                 with: vec![other.to_owned()],
                 instant: Some(OperationId::from_bits(instant.into())),
             }

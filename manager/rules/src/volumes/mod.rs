@@ -14,6 +14,7 @@
 //! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
 //! * `earlier`: what a new volume does about the backups that have its name.
 //! * `schedule`, `first_backup`: when a backup is due.
+//! * `hold`: when no backup may be removed.
 //! * `rehearsal`: what a rehearsal consists of, and which node does it.
 //! * `stamps`: where the disks know more than the records.
 //! * `put_back`: what becomes of a standby copy that is newer than its holder's data.
@@ -28,6 +29,7 @@ pub(crate) mod earlier;
 pub mod failover;
 pub mod first_backup;
 pub mod group;
+pub mod hold;
 pub(crate) mod namesakes;
 pub mod nested;
 pub mod orders;

@@ -1,10 +1,11 @@
 //! What a node is told about volumes. Credentials go only to the node that needs them, and only for
 //! that long.
 
+use super::hold::hold;
 use super::{commands, rehearsal, standby_images};
 use shoal_model::volume::feed::{GroupMember, Peer, VolumeOrder, VolumeOrders};
 use shoal_model::volume::place::{RepositoryLocation, is_same_place};
-use shoal_model::volume::{DataSource, Repository, Step, VolumePolicy};
+use shoal_model::volume::{DataSource, Repository, Retention, Step, VolumePolicy};
 use shoal_model::{NodeId, Volume, level};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -48,7 +49,17 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
     // Only the leader needs these, and the reason of a failure may quote the command's output.
     sent.status.history = Default::default();
     sent.status.rehearsals = Default::default();
+    sent.status.backups.ledger.take_if(|_| written.or(checked).is_none());
+    let backup_hold = written.or(checked).and_then(|_| hold(state, Some(volume)));
+    // An older node knows no hold, but it removes nothing without a retention.
+    if let Some(policy) = &mut sent.policy.backup
+        && backup_hold.is_some()
+        && state.feature_level() < level::V0_3
+    {
+        policy.keep = Retention::default();
+    }
     VolumeOrder {
+        backup_hold,
         rehearsal: rehearsal::order(state, volume, node_id).map(Box::new),
         volume: sent,
         registry_auths: standby_images::registry_auths(state, volume, node_id),

@@ -208,7 +208,7 @@ impl World {
                 }),
             )
         });
-        let sound = CheckVerdict { share: Share::after(None, 1), damage: None };
+        let sound = CheckVerdict { share: Share::after(None, 1), damage: None, inventory: None };
         let check = volume.status.backups.checks.wanted.map(|id| (id, Ok(sound)));
         let mut running = self
             .state

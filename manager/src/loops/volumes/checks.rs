@@ -24,7 +24,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     if let Some(id) = checks(volume).wanted {
         let reported = inputs.held(volume).and_then(|held| held.check.as_ref());
         if let Some(outcome) = outcome(inputs, volume, (id, reported), &policy.repository, pass) {
-            volume.status.backups.checks.end(id, outcome, inputs.now);
+            volume.status.backups.end_check(id, outcome, inputs.now);
         }
         return;
     }

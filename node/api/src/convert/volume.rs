@@ -6,10 +6,13 @@ use crate::error::ApiResult;
 use crate::time::rfc3339;
 use shoal_model::control::{NodeView, ServiceView};
 use shoal_model::schedule::{Overlap, Schedule};
-use shoal_model::volume::checks::{Attempt, Checks};
+use shoal_model::volume::checks::Attempt;
+use shoal_model::volume::ledger::Inventory;
 use shoal_model::volume::policy::{COPY_EVERY_DEFAULT, PAUSE_MAX_DEFAULT, SECRET_DEFAULT};
 use shoal_model::volume::rehearsal::{FailedRehearsal, Proof};
-use shoal_model::volume::status::{BackupRecord, Failure, FormerData, Outcome, StandbyCopy};
+use shoal_model::volume::status::{
+    BackupRecord, Backups, Failure, FormerData, Outcome, StandbyCopy,
+};
 use shoal_model::volume::{
     BackupPolicy, CopyPolicy, DataSource, Fate, Layout, Operation, Repository, Retention, SlotKey,
     Snapshots, Step, VolumePolicy,
@@ -106,7 +109,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
             .as_ref()
             .map(|it| write_proof(&volume, it, name(it.node_id))),
         failed_rehearsal: rehearsals.last_failure.as_ref().map(write_failed_rehearsal),
-        checks: write_checks(&status.backups.checks),
+        checks: write_checks(&status.backups),
         operation: status
             .operation
             .as_ref()
@@ -179,7 +182,9 @@ pub(crate) fn write_attempt(Attempt { id, at, reason }: &Attempt) -> wire::Faile
     wire::FailedBackup { id: id.to_string(), at: rfc3339(*at), reason: reason.clone() }
 }
 
-pub(crate) fn write_checks(checks: &Checks) -> wire::RepositoryChecks {
+pub(crate) fn write_checks(backups: &Backups) -> wire::RepositoryChecks {
+    let checks = &backups.checks;
+    let inventory = backups.ledger.as_ref().map(|ledger| &ledger.inventory);
     let last = checks.last.as_ref().map(|record| wire::FinishedCheck {
         id: record.id.to_string(),
         at: rfc3339(record.at),
@@ -188,7 +193,13 @@ pub(crate) fn write_checks(checks: &Checks) -> wire::RepositoryChecks {
         damage: record.verdict.damage.clone(),
     });
     let failed = checks.last_failure.as_ref().map(write_attempt);
-    wire::RepositoryChecks { running: checks.wanted.map(|id| id.to_string()), last, failed }
+    wire::RepositoryChecks {
+        running: checks.wanted.map(|id| id.to_string()),
+        last,
+        failed,
+        missing: inventory.and_then(Inventory::loss).map(|lost| lost.to_string()),
+        unknown: inventory.and_then(|found| found.unknown).map(|found| found.to_string()),
+    }
 }
 
 pub(crate) fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {

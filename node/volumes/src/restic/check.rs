@@ -21,17 +21,18 @@ impl Restic {
     pub(crate) async fn examine(&self, earlier: &Checks) -> Result<CheckVerdict> {
         let last = earlier.last.as_ref().map(|record| &record.verdict);
         let share = Share::after(last, self.files("packs").await?.len());
+        let verdict = |damage| CheckVerdict { share, damage, inventory: None };
         let subset = format!("--read-data-subset={}/{}", share.number, share.of);
         let call = Call::reading(&["check", &subset], WORK_SILENCE_MAX);
         if self.run(&call).await?.0.code == Some(0) {
-            return Ok(CheckVerdict { share, damage: None });
+            return Ok(verdict(None));
         }
         for _ in 0..ATTEMPTS_MAX {
             let indexes = self.files("index").await?;
             let snapshots = self.files("snapshots").await?;
             let (ended, _) = self.run(&call).await?;
             if ended.code != Some(1) || Trouble::of(&ended) != Trouble::Other {
-                return self.check("check", &ended).map(|()| CheckVerdict { share, damage: None });
+                return self.check("check", &ended).map(|()| verdict(None));
             }
             // These lists also fail if the server has gone away.
             let was_pruned = !indexes.is_subset(&self.files("index").await?);
@@ -39,7 +40,7 @@ impl Restic {
             let mut forgotten =
                 snapshots.difference(&remaining).filter_map(|id| id.get(..SHORT_ID_CHARS));
             if !was_pruned && !forgotten.any(|id| ended.error_output.contains(id)) {
-                return Ok(CheckVerdict { share, damage: Some(gist(&ended.error_output)) });
+                return Ok(verdict(Some(gist(&ended.error_output))));
             }
         }
         Err(self.failure("check", "old backups were removed during each attempt"))

@@ -112,6 +112,11 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
+    /// One that was just made, as it would be listed, but without its host.
+    pub(crate) fn new(id: &str, at: Timestamp, tags: &[String]) -> Self {
+        Self { id: id.to_owned(), at, host: String::new(), tags: tags.to_vec() }
+    }
+
     /// Reads the output of `snapshots --json`, and puts the oldest first.
     pub(super) fn list(output: &[u8]) -> serde_json::Result<Vec<Self>> {
         #[derive(Deserialize)]

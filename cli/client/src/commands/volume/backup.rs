@@ -10,7 +10,9 @@ use crate::error::{CliError, Result};
 use crate::render::volumes::{size, snapshot_id, span, verdict};
 use crate::wait::retry;
 use shoal_wire::docker::volume_policy::VolumePolicy;
-use shoal_wire::v1::volume::{BACK_UP, CHECK, FinishedBackup, HolderState, NewBackup, Volume};
+use shoal_wire::v1::volume::{
+    ACCEPT, BACK_UP, CHECK, FinishedBackup, HolderState, NewBackup, Volume,
+};
 
 pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
     let (before, policy) = change_policy(client, &args.target.volume, |policy| {
@@ -31,6 +33,10 @@ pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
             settings.schedule.as_ref().map(|times| format!("on the schedule `{times}` (UTC)"));
         let when = when.unwrap_or_else(|| "only on request: there is no --schedule".to_owned());
         eprintln!("Volume `{name}` is backed up to {} from now on, {when}.", settings.to);
+    }
+    if args.accept {
+        retry(client, || client.v1(&ACCEPT, &[&before.id]).send()).await?;
+        eprintln!("The backups that are in the repository now count as those of volume `{name}`.");
     }
     let hint = how_to_cancel(&args.target.volume);
     if args.check {

@@ -34,6 +34,7 @@ fn backup(word: &str) -> ListedBackup {
         backup_id: None,
         with: Vec::new(),
         instant: None,
+        caveat: None,
     }
 }
 
@@ -132,6 +133,35 @@ fn a_backup_that_is_running_or_has_just_ended_raises_no_doubt() {
     listed[1].backup_id = volume.status.backups.wanted;
     volume.status.history.add(KnownBackup::new("later---", NOW.plus(Duration::from_secs(1))));
     assert_eq!(choose(Some(&volume), &listed, &Pick::Undisputed, None), "k1");
+}
+
+#[test]
+fn the_backup_of_a_server_that_was_put_back_does_not_hide_those_that_it_forgot() {
+    let (mut volume, mut listed) = world("k1 u2 k3");
+    listed[1].snapshot = "abcdef01".to_owned();
+    listed[2].caveat = Some(Caveat::Disputed);
+    let picks = [Pick::Undisputed, Pick::Newest, Pick::Known];
+    let chosen =
+        |volume: Option<&Volume>| picks.each_ref().map(|pick| choose(volume, &listed, pick, None));
+    volume.status.backups.ledger = Some(Box::default());
+    assert_eq!(chosen(Some(&volume)), ["ask", "ask", "k3"]);
+    assert_eq!(chosen(None), ["ask"; 3]);
+    volume.status.backups.ledger_mut().accept(NOW);
+    assert_eq!(chosen(Some(&volume)), ["k3"; 3]);
+}
+
+#[test]
+fn only_the_restored_cluster_itself_takes_its_backups_without_asking() {
+    for (words, pick, expected) in [
+        ("k1 u2", Pick::Newest, "ask"),
+        ("k1 u2", Pick::Known, "k1"),
+        ("k1 u2 k3", Pick::Undisputed, "k3"),
+        ("k1 k2", Pick::Newest, "k2"),
+    ] {
+        let (volume, mut listed) = world(words);
+        listed[1].caveat = Some(Caveat::Restored(NOW));
+        assert_eq!(choose(Some(&volume), &listed, &pick, None), expected, "{words} {pick:?}");
+    }
 }
 
 #[test]

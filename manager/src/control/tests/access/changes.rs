@@ -263,6 +263,7 @@ async fn a_restore_from_a_shared_repository_takes_only_backups_of_the_own_stack(
             backup_id: None,
             with: Vec::new(),
             instant: None,
+            caveat: None,
         };
         let key = ListKey { repository: SHOP.repository(), volume: None };
         let id = Some(VolumeId::from_bits(SHOP.bits));

@@ -168,6 +168,21 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "The check of the backup repository of DATA is no longer overdue.",
     ),
     (
+        Kind::BackupsUnknown,
+        "The repository of DATA has backups that the cluster does not remember.",
+        "The repository of DATA is no longer reported to have unknown backups.",
+    ),
+    (
+        Kind::BackupsMissing,
+        "Backups of DATA have disappeared from their repository.",
+        "Backups of DATA are no longer reported as missing.",
+    ),
+    (
+        Kind::ClusterRestored,
+        "The cluster was restored, and removes no backups until it is told that it is the real one.",
+        "The restored cluster no longer waits to be told that it is the real one.",
+    ),
+    (
         Kind::BackupTooSmall,
         "The last backup of DATA is empty, or much smaller than expected.",
         "The backup of DATA is no longer reported as too small.",

@@ -10,7 +10,9 @@ use crate::ops::{InitOptions, StateRepository};
 use crate::state::Api;
 use crate::time::rfc3339;
 use shoal_model::Availability;
-use shoal_model::control::request::{BackUpCluster, CheckClusterBackup, SetClusterBackup};
+use shoal_model::control::request::{
+    AcceptBackups, BackUpCluster, CheckClusterBackup, SetClusterBackup,
+};
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::policy::{CLUSTER_SECRET_DEFAULT, ClusterBackupPolicy};
@@ -28,6 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::TURN_OFF, Write.admin(), turn_off),
         v1(&wire::BACK_UP, Write.admin(), back_up),
         v1(&wire::CHECK, Write.admin(), check),
+        v1(&wire::ACCEPT, Write.admin(), accept),
         v1(&wire::RESTORE, Write.admin(), restore),
     ]
 }
@@ -53,7 +56,7 @@ async fn inspect(api: Api, _: V1) -> ApiResult<wire::ClusterBackups> {
         running_backup: cluster.backups.wanted.map(|id| id.to_string()),
         last_backup: cluster.backups.last_success.as_ref().map(write_backup),
         failed_backup: cluster.backups.last_failure.as_ref().map(write_failure),
-        checks: write_checks(&cluster.backups.checks),
+        checks: write_checks(&cluster.backups),
         running_rehearsal: cluster.rehearsals.wanted.map(|id| id.to_string()),
         proved_at: cluster.rehearsals.proved_at.map(rfc3339),
         failed_rehearsal: cluster.rehearsals.last_failure.as_ref().map(write_attempt),
@@ -97,6 +100,10 @@ async fn back_up(api: Api, call: V1<(), NewBackup>) -> ApiResult<()> {
 async fn check(api: Api, call: V1<(), NewBackup>) -> ApiResult<()> {
     let id = call.body.id.parse().map_err(|err| ApiError::field("ID", err))?;
     ask(&api, CheckClusterBackup(id)).await
+}
+
+async fn accept(api: Api, _: V1) -> ApiResult<()> {
+    ask(&api, AcceptBackups { volume_id: None }).await
 }
 
 async fn restore(api: Api, call: V1<RestoreQuery, wire::StateSource>) -> ApiResult<StateSummary> {

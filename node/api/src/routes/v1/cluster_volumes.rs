@@ -13,8 +13,9 @@ use crate::time;
 use http::StatusCode;
 use shoal_model::control::PlannedChange;
 use shoal_model::control::request::{
-    AcknowledgeFailover, AdoptVolume, BackUpVolume, CancelVolumeOperation, CheckRepository,
-    DeclareNodeOff, FindVolume, ListHeldVolumes, RemoveVolume, ReplaceVolumeData, UpdateVolume,
+    AcceptBackups, AcknowledgeFailover, AdoptVolume, BackUpVolume, CancelVolumeOperation,
+    CheckRepository, DeclareNodeOff, FindVolume, ListHeldVolumes, RemoveVolume, ReplaceVolumeData,
+    UpdateVolume,
 };
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::status::BackupChoice;
@@ -43,6 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::DECLARE_OFF, Write.admin(), declare_off),
         v1(&wire::ACKNOWLEDGE, Write.deployer(), acknowledge),
         v1(&wire::BACK_UP, Write.deployer(), back_up),
+        v1(&wire::ACCEPT, Write.admin(), accept),
         v1(&wire::CHECK, Write.deployer(), check),
     ]
 }
@@ -160,6 +162,10 @@ async fn declare_off(api: Api, call: V1) -> ApiResult<()> {
 
 async fn acknowledge(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, AcknowledgeFailover(find(&api, &call.name).await?.id)).await
+}
+
+async fn accept(api: Api, call: V1) -> ApiResult<()> {
+    ask(&api, AcceptBackups { volume_id: Some(find(&api, &call.name).await?.id) }).await
 }
 
 async fn check(api: Api, call: V1<(), wire::NewBackup>) -> ApiResult<()> {

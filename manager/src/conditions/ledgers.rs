@@ -1,0 +1,85 @@
+//! The rules for repositories that differ from the cluster's record, and for a restored cluster.
+
+use super::inputs::{About, DAY, Finding, Inputs, Protected};
+use shoal_model::condition::{ConditionKind as Kind, Severity};
+use shoal_model::sentence::Sentence;
+use shoal_model::volume::ledger::Sighting;
+use shoal_model::volume::status::Backups;
+use shoal_model::{Cluster, sentence};
+
+/// A restored cluster that has backups, and does not know whether it is a drill.
+pub(super) fn restored(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
+    let at = cluster.spec.restored_at()?;
+    let has_backups = cluster.backup_policy.is_some()
+        || inputs.state.volumes().any(|volume| volume.policy.backup.is_some());
+    let reason = sentence!(
+        "this cluster was restored at {time} and may be a drill, so it makes backups but removes \
+         none; if the original is gone for good, say so with `shoal swarm backup --accept`",
+        time = Sentence::public(at.format("%F %R UTC"))
+    );
+    let command = Sentence::public("shoal volume ls --cluster");
+    has_backups.then(|| about.warning(Kind::ClusterRestored, &reason, &command))
+}
+
+/// `argument` names the volume in a command. The cluster's state has none.
+pub(super) fn differences(
+    inputs: &Inputs<'_>,
+    subject: &Protected<'_>,
+    backups: &Backups,
+    argument: Option<&Sentence>,
+) -> [Option<Finding>; 2] {
+    let Some(ledger) = &backups.ledger else { return [None, None] };
+    let inventory = &ledger.inventory;
+    let look = match argument {
+        Some(argument) => sentence!("shoal volume backups {argument}", argument),
+        None => sentence!("{command} --check", command = subject.command),
+    };
+    let warning = |kind, reason: Sentence| subject.about.warning(kind, &reason, &look);
+    // A restored state can't know the backups that were made after it.
+    let restored_at = inputs.state.cluster().and_then(|cluster| cluster.spec.restored_at());
+    let unknown = inventory.unknown.filter(|found| Some(found.newest_at) > restored_at);
+    let unknown =
+        unknown.map(|found| warning(Kind::BackupsUnknown, unremembered(subject, found, argument)));
+    let drill = inventory.of_drills.filter(|found| inputs.now.since(found.newest_at) < DAY);
+    let drill = drill.map(|found| {
+        warning(Kind::BackupsUnknown, drilled(subject, found)).graded(Severity::Notice, true)
+    });
+    let missing = inventory.loss().map(|lost| warning(Kind::BackupsMissing, gone(subject, lost)));
+    [unknown.or(drill), missing]
+}
+
+fn unremembered(subject: &Protected<'_>, found: Sighting, argument: Option<&Sentence>) -> Sentence {
+    let restore = match argument {
+        Some(argument) => sentence!("shoal volume restore {argument}", argument),
+        None => Sentence::public("shoal swarm restore --from URL"),
+    };
+    sentence!(
+        "the repository of {what} has {found} that this cluster does not remember, so a server was \
+         put back from a snapshot, or a clone of it runs; switch a clone off, get that data with \
+         `{restore} --snapshot {newest}` if you need it, and then run `{command} --accept`",
+        what = subject.what,
+        found = Sentence::public(found.to_string()),
+        restore,
+        newest = Sentence::public(found.newest.to_string()),
+        command = subject.command
+    )
+}
+
+fn drilled(subject: &Protected<'_>, found: Sighting) -> Sentence {
+    sentence!(
+        "the repository of {what} has {found} from another cluster that was restored from this \
+         one's state, as in a drill",
+        what = subject.what,
+        found = Sentence::public(found.to_string())
+    )
+}
+
+fn gone(subject: &Protected<'_>, lost: Sighting) -> Sentence {
+    sentence!(
+        "the repository of {what} lacks {lost} that this cluster has made and not removed; bring \
+         the files back and run `{command} --check`, or give them up with `{command} --accept`",
+        what = subject.what,
+        lost = Sentence::public(lost.to_string()),
+        command = subject.command
+    )
+}

@@ -1,0 +1,228 @@
+//! Reads the snapshots of a volume, or of the cluster's state, and decides whether any of them may
+//! be removed.
+
+mod compare;
+#[cfg(test)]
+mod tests;
+
+use crate::counts::CLOCK_ERROR_MAX;
+use crate::error::{Result, VolumeError};
+use crate::restic::{Restic, Snapshot};
+use parking_lot::Mutex;
+use shoal_model::error::chain;
+use shoal_model::time::ClockWatch;
+use shoal_model::volume::Retention;
+use shoal_model::volume::checks::{CheckVerdict, REPAIR_ADVICE};
+use shoal_model::volume::ledger::{
+    Caveat, Hold, Inventory, Ledger, Maker, Seen, ShortId, Sighting,
+};
+use shoal_model::volume::status::{Backups, MadeBackup};
+use shoal_model::{NodeId, Timestamp};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime};
+
+/// The key of the tag with the id of the backup, which the volumes of a group share.
+pub(crate) const BACKUP: &str = "backup";
+/// The keys of the tags for a [`Caveat`]. Their values are the time of the restore, and the newest
+/// unknown snapshot.
+const RESTORED: &str = "restored";
+const DISPUTED: &str = "disputed";
+
+/// After the clock was set by more than [`CLOCK_ERROR_MAX`], no backup is removed for this long.
+const PAUSE_AFTER_JUMP: Duration = Duration::from_secs(24 * 3600);
+
+/// There is one wall clock, so the backups of volumes and those of the cluster share what is known
+/// about it.
+static CLOCK: Mutex<ClockWatch> = Mutex::new(ClockWatch::new(CLOCK_ERROR_MAX));
+static FIRST_LOOK: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// What the leader says about the backups of one volume, or of the cluster's state.
+#[derive(Clone, Copy)]
+pub(crate) struct Expected<'a> {
+    pub(crate) backups: &'a Backups,
+    pub(crate) keep: Retention,
+    pub(crate) hold: Option<Hold>,
+    /// The node that reads the repository.
+    pub(crate) node_id: NodeId,
+}
+
+/// Those backups as their repository lists them.
+#[derive(Clone)]
+pub(crate) struct Review {
+    ledger: Ledger,
+    keep: Retention,
+    hold: Option<Hold>,
+    is_damaged: bool,
+    /// The oldest first.
+    listed: Result<Vec<Snapshot>, Obstacle>,
+}
+
+/// Why no backup is removed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("the repository is damaged, so this backup may not come back; {}", REPAIR_ADVICE)]
+    Damaged,
+    #[error("{0}")]
+    Unlisted(String),
+    #[error(
+        "this cluster was restored and may be a drill; if it is the real one, run `shoal swarm \
+         backup --accept`"
+    )]
+    Restored,
+    #[error("a node with this data has a clone: see `shoal status`")]
+    Cloned,
+    #[error("the repository has {0} that this cluster does not remember: see `shoal status`")]
+    Unknown(Sighting),
+    /// Pruning would destroy the data of snapshots that can still be brought back.
+    #[error("the repository lacks {0} that this cluster has made: see `shoal status`")]
+    Missing(Sighting),
+    #[error("this node's clock has jumped within the last day; check that it is right")]
+    ClockJumped,
+}
+
+/// Checks a repository, and compares its snapshots that have `tag` with the ledger.
+pub(crate) async fn check(
+    restic: &Restic,
+    tag: &str,
+    expected: Expected<'_>,
+) -> Result<CheckVerdict> {
+    // The list comes first. The ledger does not know the backups that begin during a long check.
+    let listed = restic.snapshots(tag, true).await;
+    let verdict = restic.examine(&expected.backups.checks).await?;
+    if verdict.damage.is_some() && listed.is_err() {
+        return Ok(verdict);
+    }
+    let review = Review::new(expected, Ok(listed?));
+    if restic.is_folder() && review.is_another_folder(expected.node_id) {
+        return Err(VolumeError::Failed(format!(
+            "`{}` on this node lacks the last backups: they were deleted, or are in the folder of \
+             another node; make a new one",
+            restic.location()
+        )));
+    }
+    Ok(CheckVerdict { inventory: review.inventory(), ..verdict })
+}
+
+/// The doubt that the maker of a snapshot has written into it.
+pub(crate) fn caveat(snapshot: &Snapshot) -> Option<Caveat> {
+    let restored_at = snapshot.tag(RESTORED).and_then(|text| Timestamp::from_rfc3339(&text));
+    restored_at.map(Caveat::Restored).or_else(|| snapshot.tag(DISPUTED).map(|_| Caveat::Disputed))
+}
+
+/// Whether the wall clock has jumped lately. The daemon calls this at its start too, to have a
+/// reading to compare with.
+pub(crate) fn is_clock_in_doubt() -> bool {
+    let elapsed = FIRST_LOOK.elapsed();
+    let mut clock = CLOCK.lock();
+    clock.look(SystemTime::now().into(), elapsed);
+    clock.since_jump(elapsed).is_some_and(|steady| steady < PAUSE_AFTER_JUMP)
+}
+
+impl Review {
+    /// Lists the snapshots that have `tag`. The backup is made even if that fails.
+    pub(crate) async fn before_backup(restic: &Restic, tag: &str, expected: Expected<'_>) -> Self {
+        let listed = restic.snapshots(tag, true).await;
+        let mut review = Self::new(expected, listed.map_err(|err| Obstacle::Unlisted(chain(&err))));
+        if restic.is_folder() {
+            review.enter_folder(expected.node_id);
+        }
+        review
+    }
+
+    fn new(expected: Expected<'_>, listed: Result<Vec<Snapshot>, Obstacle>) -> Self {
+        let Expected { backups, keep, hold, .. } = expected;
+        let mut ledger = std::mem::take(backups.clone().ledger_mut());
+        ledger.attempts.extend(backups.wanted);
+        let inventory = &mut ledger.inventory;
+        if let Some(Hold::Restored(at)) = hold {
+            inventory.restored_at = Some(at);
+        }
+        // A new ledger has the leader's time of the last backup, and the holder's may be ahead.
+        if let Some(last) = backups.last_success.as_ref().filter(|_| inventory.revision == 0) {
+            let mut all = listed.iter().flatten();
+            let found = all.find(|snapshot| snapshot.id.starts_with(&last.made.snapshot));
+            let made_at = found.map(|snapshot| snapshot.at).unwrap_or_default();
+            inventory.accepted_until = inventory.accepted_until.max(made_at);
+        }
+        Self { ledger, keep, hold, is_damaged: backups.checks.damage().is_some(), listed }
+    }
+
+    /// If another node may have made the last backups and none of them is here, each node is taken
+    /// to have a folder of its own.
+    fn is_another_folder(&self, node_id: NodeId) -> bool {
+        let Inventory { present, folder_of, .. } = &self.ledger.inventory;
+        let is_noted = |seen: &Seen| present.iter().any(|noted| noted.snapshot == seen.snapshot);
+        *folder_of != Some(node_id) && !present.is_empty() && !self.seen().iter().any(is_noted)
+    }
+
+    /// Another folder has lost nothing, and may have backups from this node's earlier turn.
+    fn enter_folder(&mut self, node_id: NodeId) {
+        if self.is_another_folder(node_id) {
+            let Inventory { present, missing, accepted_until, .. } = &mut self.ledger.inventory;
+            let times = present.drain(..).chain(missing.drain(..)).map(|noted| noted.at);
+            *accepted_until = times.fold(*accepted_until, Timestamp::max);
+        }
+        self.ledger.inventory.folder_of = Some(node_id);
+    }
+
+    /// The tag that the next snapshot needs, if its data may not be the real one. It warns those
+    /// who have no ledger to ask.
+    pub(crate) fn caveat_tag(&self) -> Option<String> {
+        if let Some(Hold::Restored(at)) = self.hold {
+            return Some(format!("{RESTORED}={}", at.rfc3339()));
+        }
+        Some(format!("{DISPUTED}={}", self.inventory()?.unknown?.newest))
+    }
+
+    /// Adds the snapshot that was just made, and gives its report the new inventory.
+    pub(crate) fn add(&mut self, made: &mut MadeBackup, tags: &[String], at: Timestamp) {
+        if let Ok(listed) = &mut self.listed {
+            listed.push(Snapshot::new(&made.snapshot, at, tags));
+            listed.sort_by_key(|snapshot| snapshot.at);
+        }
+        made.inventory = self.inventory();
+    }
+
+    /// Why nothing may be removed from the repository. This is the only place that decides it.
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        if self.is_damaged {
+            return Some(Obstacle::Damaged);
+        }
+        let Some(found) = self.inventory() else { return self.listed.clone().err() };
+        let held = self.hold.map(|hold| match hold {
+            Hold::Restored(_) => Obstacle::Restored,
+            Hold::Cloned => Obstacle::Cloned,
+        });
+        let has_jumped = !self.keep.keeps_all() && is_clock_in_doubt();
+        held.or(found.unknown.map(Obstacle::Unknown))
+            .or(found.loss().map(Obstacle::Missing))
+            .or(has_jumped.then_some(Obstacle::ClockJumped))
+    }
+
+    /// The snapshots that this cluster has made or accepted, the oldest first. It removes no
+    /// others, and no others count towards its retention.
+    pub(crate) fn own(&self) -> impl Iterator<Item = &Snapshot> {
+        self.listed.iter().flatten().filter(|snapshot| {
+            seen(snapshot).is_some_and(|seen| self.ledger.maker_of(&seen) == Maker::ThisCluster)
+        })
+    }
+
+    fn inventory(&self) -> Option<Box<Inventory>> {
+        let now = SystemTime::now().into();
+        let found = || Box::new(compare::compare(&self.ledger, &self.seen(), self.keep, now));
+        self.listed.is_ok().then(found)
+    }
+
+    fn seen(&self) -> Vec<Seen> {
+        self.listed.iter().flatten().filter_map(seen).collect()
+    }
+}
+
+fn seen(snapshot: &Snapshot) -> Option<Seen> {
+    Some(Seen {
+        snapshot: ShortId::of(&snapshot.id)?,
+        at: snapshot.at,
+        backup_id: snapshot.tag(BACKUP).and_then(|id| id.parse().ok()),
+        caveat: caveat(snapshot),
+    })
+}
