@@ -92,6 +92,7 @@ pub mod network;
 pub mod one_off;
 pub mod orchestrator;
 mod pass;
+pub mod path_reports;
 pub mod platforms;
 pub mod port;
 pub mod preview;

@@ -25,8 +25,8 @@ use shoal_rules::deployment::{
     binds, canary, dialect, feasibility, project_paths, restoration, sparing,
 };
 use shoal_rules::host_paths::admission::{self, PathPlan};
-use shoal_rules::host_paths::records::PathAnswers;
 use shoal_rules::judge::canary_health;
+use shoal_rules::path_reports::PathAnswers;
 use shoal_rules::project_copies::review::Review;
 use shoal_rules::requests::stack::{
     abort, all_items, check_name, committed, creations, earlier, find, last_good, numbered,
@@ -248,13 +248,16 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     let tried = Arc::clone(&request);
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
-    let questions = admission::questions(call.state, &all_items(call.state, &request)?)?;
+    let mut questions = admission::questions(call.state, &all_items(call.state, &request)?)?;
+    steps(call.context, call.state, &request)?
+        .mount_changes(call.state)
+        .add_questions(&mut questions);
     let (answers, copies) = tokio::join!(
         host_paths::inspect(call.context, questions),
         project_copies::refresh(call.context, call.state, Some(&request.name))
     );
     let outcome = plan::compute_aside(move || {
-        try_version(&context, &state, &tried, answers, &plan::time_limit(&cancel))
+        try_version(&context, &state, &tried, &answers, &plan::time_limit(&cancel))
     });
     let (mut deployed, mut paths, mut volumes) = outcome.await?;
     if volumes.halt.is_some() {
@@ -294,7 +297,7 @@ fn try_version(
     context: &Context,
     state: &State,
     request: &DeployStack,
-    answers: PathAnswers,
+    answers: &PathAnswers,
     goes_on: &dyn Fn() -> bool,
 ) -> Result<(Deployed, PathPlan, VolumePlan), Failure> {
     let steps = steps(context, state, request)?;
@@ -307,7 +310,10 @@ fn try_version(
     if !is_compose {
         deployed.warnings.extend(binds::warnings(state, &steps.items));
     }
-    let paths = PathPlan::new(state, &steps.items, &deployed.unchanged, answers)?;
+    let paths = PathPlan::new(state, &steps.items, &deployed.unchanged, answers.clone())?;
+    if !request.options.ignore_existing_data {
+        steps.mount_changes(state).check(&deployed.unchanged, answers)?;
+    }
     copy.apply(paths.assumptions(state, steps.ids)).map_err(plan::refusal)?;
     let has_new_volumes = new_volumes::is_plan_needed(state, &steps, request);
     if request.plan {

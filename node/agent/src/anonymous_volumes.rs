@@ -45,9 +45,29 @@ pub(crate) async fn kept(
         running.any(|info| points(info).any(|point| point.name == name))
     };
     let last = newest_of(task.id).or_else(|| newest_of(task.terms.inherits_from?));
+    let of_slot = all.iter().map(|info| &**info).filter(|info| is_of_slot(info, task)).collect();
+    let inherited = last.into_iter().flat_map(|info| points(info));
     let free =
-        last.into_iter().flat_map(|info| points(info)).filter(|point| !is_in_use(&point.name));
+        covered(of_slot).into_iter().chain(inherited).filter(|point| !is_in_use(&point.name));
     Ok(free.map(|point| (point.target.clone(), point.name.clone())).collect())
+}
+
+/// The volumes of a slot's earlier containers in whose place the newest has another mount.
+fn covered(mut of_slot: Vec<&ContainerInfo>) -> Vec<&MountPoint> {
+    of_slot.sort_by_key(|info| std::cmp::Reverse(info.created));
+    let newest = of_slot.first().into_iter().flat_map(|info| info.mounts.iter());
+    let found = newest.filter(|cover| !cover.anonymous).filter_map(|cover| {
+        of_slot.iter().copied().flat_map(points).find(|point| point.target == cover.target)
+    });
+    found.collect()
+}
+
+fn is_of_slot(info: &ContainerInfo, task: &Task) -> bool {
+    let label = |key: &str| info.config.labels.get(key);
+    let slot = label("com.docker.swarm.task.name").and_then(|name| name.rsplit_once('.'));
+    task.one_off.is_none()
+        && slot.is_some_and(|(slot, _task_id)| slot == task.name())
+        && label("com.docker.swarm.service.id") == Some(&task.service_id.to_string())
 }
 
 /// Whether a program has written a file to the volume. The files that came from the image have kept

@@ -3,7 +3,7 @@
 . "${0%/*}/../harness/story.sh"
 in_project shop
 
-deploy() { shoal stack deploy --resolve-image never -c compose.yaml shop; }
+deploy() { shoal stack deploy --resolve-image never -c compose.yaml "$@" shop; }
 run() { shoal svc exec "shop_$1" "${@:2}"; }
 # `has_other SERVICE ID`: the service has one running container, and not that one.
 has_other() { is 1 lines containers "$1" && lacks "$2" containers "$1"; }
@@ -98,19 +98,27 @@ END
     # shellcheck disable=SC2016 # The backticks are plain text.
     soon has 'would not survive its node: `/data`' shoal status --all
 
-    # The way out that `svc explain` names keeps the data.
-    docker swarm update --task-history-limit 5
+    # A mount over one needs the user's word. The slot keeps it, even without a history, and a rollback brings it back.
     local adoption
     adoption=$(shoal svc explain shop_cache | sed -n 's/^  shoal \(volume adopt .*\) VOLUME$/\1/p')
     sed -i 's|\[/spool]|[/spool, "data:/data"]|' compose.yaml
-    V=2 has "$adoption" deploy
+    V=2 refused "$adoption shop_data" deploy
+    V=2 deploy --ignore-existing-data
+    is '' run cache ls /data
+    shoal stack rollback --include cache --ignore-existing-data shop
+    is_whole
+
+    # The way out that `svc explain` names keeps the data, and no rollback takes it away unasked.
+    V=2 has "$adoption" deploy --ignore-existing-data
     # shellcheck disable=SC2086 # It is a command line.
     shoal $adoption shop_data
     soon is_whole
+    refused 'would start without' shoal stack rollback --include cache shop
+    refused 'would start without' shoal svc rollback shop_cache
 
     # Two tasks that run side by side never share one.
     sed -i 's|, "data:/data"||' compose.yaml
-    V=2 deploy
+    V=2 deploy --ignore-existing-data
     V=3 ORDER=start-first deploy
     is '' run cache ls /spool
     shoal stack rm shop

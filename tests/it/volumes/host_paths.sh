@@ -66,7 +66,19 @@ going_over() {
     refused 'is not the same on `worker1`, `worker2`' deploy -p stranger
     deploy
     is row on "$first" within old_db ls /data
+
+    # A named volume takes the place of the bind only with its data, even after the stack was removed.
+    local adoption="volume adopt --node $first --from /srv/old old_named"
+    sed -i 's|/srv/old:|named:|; $a volumes: {named: }' compose.yaml
+    refused "$adoption" deploy
     shoal stack rm old
+    soon refused "$adoption" deploy
+    # shellcheck disable=SC2086 # It is a command line.
+    shoal $adoption
+    deploy
+    is row on "$first" within old_db ls /data
+    shoal stack rm old
+    soon shoal volume rm --cluster old_named
 }
 
 # The other worker has an empty folder by now, and less to do.

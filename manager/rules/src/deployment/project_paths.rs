@@ -9,7 +9,6 @@ use shoal_model::stack::Stack;
 use shoal_model::{ContainerSpec, ServiceSpec};
 use shoal_store::State;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
 /// See [`shoal_model::stack::StackBasis::path_sources`].
 pub fn sources(state: &State, stack: &str) -> Vec<String> {
@@ -36,7 +35,7 @@ pub fn sources(state: &State, stack: &str) -> Vec<String> {
     all.into_iter().map(str::to_owned).collect()
 }
 
-/// The warnings about the mounts that `spec` changes from or to a path of the project.
+/// The warnings about the mounts that `spec` replaces with files of the project.
 ///
 /// # Errors
 /// The service would start without data that it has now, and the file does not ask for that.
@@ -45,16 +44,12 @@ pub(crate) fn check(
     spec: &ServiceSpec,
     steps: &Steps<'_>,
 ) -> Result<Vec<String>, Failure> {
-    for mount in &spec.task.container.mounts {
-        check_adopted(state, steps, spec, mount)?;
-    }
     let service = &spec.name;
     let Some(stored) = state.service_by_name(service) else { return Ok(Vec::new()) };
     let new = &spec.task.container;
     let mut warnings = Vec::new();
     for old in &stored.spec.task.container.mounts {
         let target = &old.target;
-        let successor = new.mounts.iter().find(|mount| mount.target == *target);
         if let MountKind::Bind { source, .. } = &old.kind
             && !old.read_only
             && has_files_at(new, target)
@@ -64,9 +59,8 @@ pub(crate) fn check(
                  there stays in `{source}` on its nodes"
             ));
         }
-        let is_bind = successor.is_some_and(|mount| matches!(mount.kind, MountKind::Bind { .. }));
         if let Some((volume, path)) = data_folder(old)
-            && (is_bind || has_files_at(new, target))
+            && has_files_at(new, target)
         {
             if steps.is_rollback {
                 return Err(Failure::precondition(format!(
@@ -81,46 +75,6 @@ pub(crate) fn check(
         }
     }
     Ok(warnings)
-}
-
-/// Refuses a new volume for a folder that the stack has had as a bind. The service or the target
-/// may have another name by now.
-fn check_adopted(
-    state: &State,
-    steps: &Steps<'_>,
-    spec: &ServiceSpec,
-    mount: &Mount,
-) -> Result<(), Failure> {
-    let Some((volume, path)) = data_folder(mount) else { return Ok(()) };
-    if state.volumes().any(|known| known.name == volume) {
-        return Ok(());
-    }
-    let end: PathBuf = path.split('/').filter(|part| !matches!(*part, "." | ".." | "~")).collect();
-    let is_still_bound = |old: &Mount| {
-        let mut all = steps.services().into_iter().flat_map(|it| &it.spec.task.container.mounts);
-        all.any(|new| new.kind == old.kind)
-    };
-    for stored in state.services_of_stack(steps.name) {
-        for old in &stored.spec.task.container.mounts {
-            let MountKind::Bind { source, .. } = &old.kind else { continue };
-            let service = &stored.spec.name;
-            let is_replaced = (*service == spec.name && old.target == mount.target)
-                || (Path::new(source).ends_with(&end) && !is_still_bound(old));
-            if !is_replaced {
-                continue;
-            }
-            let ran = state.tasks_by_service(stored.id).filter(|it| it.status.container.is_some());
-            let node = ran.max_by_key(|task| task.meta.created_at).and_then(|task| task.node_id);
-            let node = node.map_or("NODE".to_owned(), |id| state.node_name(id));
-            return Err(Failure::precondition(format!(
-                "service `{service}` has its data in `{source}` on its node, and the volume of \
-                 `{path}` would start empty: scale the service to 0, run `shoal volume adopt --node \
-                 {node} --from {source} {volume}`, deploy, and scale it up again; or keep the bind \
-                 with `x-paths: {{{path}: host}}`"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// The name of the volume and the path of its folder, if the mount is that of a folder for data.

@@ -1,6 +1,7 @@
 //! The writes that give one network, secret or service what a version declares. An object that
 //! already has it needs no write, so a step can be repeated.
 
+use crate::volumes::mount_changes::MountChanges;
 use crate::volumes::{protection, review, writers};
 use crate::{
     Failure, IdSource, access, defaults, detours, implied_job, network, preview, progress,
@@ -61,6 +62,14 @@ impl<'a> Steps<'a> {
     /// The services among the items, in their order.
     pub fn services(&self) -> Vec<&'a StackService> {
         self.items.iter().filter_map(|item| item.service()).collect()
+    }
+
+    /// The mounts that the version changes. A preview's data is not meant to last.
+    pub fn mount_changes(&self, state: &'a State) -> MountChanges<'a> {
+        let mut services = self.services();
+        services.retain(|service| self.preview.is_none() && !self.spares(state, service));
+        let specs: Vec<_> = services.into_iter().map(|service| &service.spec).collect();
+        MountChanges::new(state, self.name, &specs, self.is_rollback)
     }
 
     /// Decides what to do for a network of the stack. A network that exists stays as it is.

@@ -4,9 +4,10 @@
 //! another.
 
 use super::holders::names;
-use super::records::{PathAnswers, PathEdits, PathQuestions};
+use super::records::PathEdits;
 use super::survey::tracked;
 use crate::deployment::binds;
+use crate::path_reports::{PathAnswers, PathQuestions};
 use crate::{Failure, IdSource};
 use shoal_model::command::StoreAction;
 use shoal_model::control::ServicePlan;

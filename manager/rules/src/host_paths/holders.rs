@@ -1,6 +1,7 @@
 //! Which data a node has in its paths, and how an admin names another node for it.
 
-use super::records::{PathAnswers, PathEdits};
+use super::records::PathEdits;
+use crate::path_reports::PathAnswers;
 use crate::{Failure, IdSource};
 use shoal_model::NodeId;
 use shoal_model::access::allowance::bind_path;

@@ -7,7 +7,7 @@
 
 pub mod admission;
 pub mod holders;
-pub mod records;
+mod records;
 pub mod survey;
 #[cfg(test)]
 mod tests;

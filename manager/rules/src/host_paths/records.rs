@@ -1,19 +1,14 @@
 //! Changes of what the store knows about paths.
 
 use crate::IdSource;
+use crate::path_reports::PathAnswers;
+use shoal_model::Meta;
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::host_path::{HostPath, PathReport};
+use shoal_model::host_path::HostPath;
 use shoal_model::id::HostPathId;
-use shoal_model::{Meta, NodeId};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-
-/// The paths that each node is asked about.
-pub type PathQuestions = BTreeMap<NodeId, BTreeSet<String>>;
-
-/// What each node has answered, by the path.
-pub type PathAnswers = BTreeMap<NodeId, BTreeMap<String, PathReport>>;
 
 /// Copies of records, which are changed and then written together.
 pub(super) struct PathEdits<'a> {

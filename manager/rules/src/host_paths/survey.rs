@@ -1,8 +1,9 @@
 //! Keeps the records of paths true between deployments. A node that has a path is asked again only
 //! while a task with that path does not start, so that idle disks can sleep.
 
-use super::records::{PathAnswers, PathEdits, PathQuestions};
+use super::records::PathEdits;
 use crate::IdSource;
+use crate::path_reports::{PathAnswers, PathQuestions};
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::host_path::{HostBind, PathKind};
 use shoal_model::task::{Refusal, RefusalKind};

@@ -3,7 +3,7 @@
 
 use super::admission::PathPlan;
 use super::holders::assignment;
-use super::records::PathAnswers;
+use crate::path_reports::PathAnswers;
 use crate::{Failure, IdSource};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::AssignPath;

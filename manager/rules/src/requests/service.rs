@@ -3,7 +3,7 @@
 use crate::deployment::dialect;
 use crate::second_writer::SpecChange;
 use crate::service::{live_service, pinned, previous_spec, try_out, update, written_specs};
-use crate::volumes::review;
+use crate::volumes::{mount_changes, review};
 use crate::{Failure, detours, guards, labels, together, validate};
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{ReviewService, UpdateService};
@@ -49,7 +49,11 @@ pub fn change(
     let actions = match (rollback, canary) {
         (false, None) => update(state, stored, wanted, false, now),
         (false, Some(percent)) => try_out(state, stored, wanted, percent, now),
-        (true, None) => update(state, stored, previous_spec(stored)?, true, now),
+        (true, None) => {
+            let previous = previous_spec(stored)?;
+            mount_changes::check_rollback(state, &previous)?;
+            update(state, stored, previous, true, now)
+        }
         (true, Some(_)) => Err(Failure::invalid("a rollback can't have a canary")),
     }?;
     check_data(state, &actions, request.is_strict)?;

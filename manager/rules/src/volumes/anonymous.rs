@@ -6,8 +6,10 @@
 use shoal_model::lifecycle::{AnonymousVolume, Lifecycle};
 use shoal_model::sentence;
 use shoal_model::sentence::Sentence;
-use shoal_model::{NodeId, Service, ServiceSpec, Task, TaskState};
+use shoal_model::spec::{Mount, MountKind};
+use shoal_model::{NodeId, Service, ServiceSpec, Task, TaskSpec, TaskState};
 use shoal_store::State;
+use std::cmp::Reverse;
 use std::path::Path;
 
 /// An anonymous volume that a program has written to, and the task that has it.
@@ -17,22 +19,45 @@ pub struct Unprotected<'a> {
 }
 
 /// The task that has the anonymous volumes of the place of `task`: the one that runs, or else the
-/// last that did.
+/// last that did. If that one's mounts cover them all, it is an earlier one.
 pub(crate) fn holder<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
-    if task.spec.lifecycle != Lifecycle::Compose {
-        return None;
-    }
-    let all = state.tasks_beside(task).chain([task]);
-    let started = all.filter(|it| it.status.container.is_some() && it.desired != TaskState::Remove);
-    let last =
-        started.max_by_key(|it| (runs(it), it.meta.updated_at, it.meta.created_at, it.id))?;
-    (!last.status.anonymous_volumes.is_empty()).then_some(last)
+    holders(state, task).first().copied()
 }
 
-/// Whether the task has the anonymous volumes of its place. They would be removed with its record.
+/// Whether the task has anonymous volumes of its place. They would be removed with its record.
 pub fn is_holder(state: &State, task: &Task) -> bool {
     !task.status.anonymous_volumes.is_empty()
-        && holder(state, task).is_some_and(|it| it.id == task.id)
+        && holders(state, task).iter().any(|it| it.id == task.id)
+}
+
+/// Whether the spec mounts something else where an anonymous volume at `target` would be.
+pub(super) fn covers(spec: &TaskSpec, target: &str) -> bool {
+    let named = spec.container.mounts.iter().filter(|mount| !is_anonymous(mount));
+    let images = spec.container.image_mounts.iter().map(|mount| &mount.target);
+    named.map(|mount| &mount.target).chain(images).any(|it| Path::new(it) == Path::new(target))
+}
+
+pub(super) fn is_anonymous(mount: &Mount) -> bool {
+    matches!(&mount.kind, MountKind::Volume { name, .. } if name.is_empty())
+}
+
+/// Whether a task of `spec` would get an anonymous volume at `target`. Only nodes know an image, so
+/// this is `None` unless a task in the service's history tells.
+pub(super) fn is_expected(state: &State, spec: &ServiceSpec, target: &str) -> Option<bool> {
+    let is_there = |path: &str| Path::new(path) == Path::new(target);
+    if covers(&spec.task, target) {
+        return Some(false);
+    }
+    if spec.task.container.mounts.iter().any(|mount| is_there(&mount.target)) {
+        return Some(true);
+    }
+    let tasks = state.tasks_by_service(state.service_by_name(&spec.name)?.id);
+    let telling = tasks.filter(|task| {
+        task.status.container.is_some()
+            && task.spec.lifecycle == Lifecycle::Compose
+            && !covers(&task.spec, target)
+    });
+    telling.map(|task| task.status.anonymous_volumes.iter().any(|it| is_there(&it.target))).max()
 }
 
 /// The node on which a new task would get the anonymous volumes of its slot.
@@ -42,32 +67,23 @@ pub(crate) fn home(state: &State, task: &Task) -> Option<NodeId> {
     old.node_id.filter(|_| !starts_beside)
 }
 
-/// The service's anonymous volumes with data. What a job leaves in one is nobody's data.
+/// The service's anonymous volumes with data.
 pub fn with_data<'a>(state: &'a State, service: &Service) -> Vec<Unprotected<'a>> {
-    let tasks = state.tasks_by_service(service.id).map(|task| &**task);
-    let holders = tasks.filter(|task| !task.of_job && is_holder(state, task));
-    let all = holders.flat_map(|task| {
-        task.status.anonymous_volumes.iter().map(move |volume| Unprotected { task, volume })
-    });
-    all.filter(|found| found.volume.has_data).collect()
+    let written = in_use(state, service).into_iter().filter(|(_, volume)| volume.has_data);
+    written.map(|(task, volume)| Unprotected { task, volume }).collect()
 }
 
-/// Says where the data stays, if `spec` mounts something else in the place of such a volume.
-pub(crate) fn update_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let service = state.service_by_name(&spec.name)?;
-    let is_replaced = |found: &Unprotected<'_>| {
-        let mounts = spec.task.container.mounts.iter();
-        let mut new = mounts.filter(|mount| !service.spec.task.container.mounts.contains(mount));
-        new.any(|mount| Path::new(&mount.target) == Path::new(&found.volume.target))
-    };
-    let found = with_data(state, service).into_iter().find(is_replaced)?;
-    Some(format!(
-        "the new mount of `{}` starts without the files in `{}`. They stay until their task leaves \
-         the service's history: `{}` brings them in",
-        spec.name,
-        found.volume.target,
-        found.adoption(state)
-    ))
+/// The anonymous volumes of the last task of each place. What a job leaves in one is nobody's data.
+pub(super) fn in_use<'a>(
+    state: &'a State,
+    service: &Service,
+) -> Vec<(&'a Task, &'a AnonymousVolume)> {
+    let last = state.tasks_by_service(service.id).map(|task| &**task).filter(|task| {
+        !task.of_job
+            && !task.status.anonymous_volumes.is_empty()
+            && started(state, task).first().is_some_and(|it| it.id == task.id)
+    });
+    last.flat_map(|task| task.status.anonymous_volumes.iter().map(move |it| (task, it))).collect()
 }
 
 impl Unprotected<'_> {
@@ -84,7 +100,8 @@ impl Unprotected<'_> {
     /// The steps that bring the data into a named volume.
     pub fn way_out(&self, state: &State) -> String {
         format!(
-            "If that data matters, mount a named volume at its path and deploy. Then bring the files in:\n  {}",
+            "If that data matters, mount a named volume at its path, and deploy with \
+             --ignore-existing-data. Then bring the files in:\n  {}",
             self.adoption(state)
         )
     }
@@ -93,6 +110,28 @@ impl Unprotected<'_> {
         let node = self.task.node_id.map(|id| state.node_name(id)).unwrap_or_default();
         format!("shoal volume adopt --node {node} --from {} VOLUME", self.volume.name)
     }
+}
+
+/// The tasks of the place that keep a volume, the newest first. An earlier task keeps one that the
+/// mounts of all later ones cover, for an adoption or a rollback.
+fn holders<'a>(state: &'a State, task: &'a Task) -> Vec<&'a Task> {
+    let all = started(state, task);
+    let keeps = |(index, task): &(usize, &Task)| {
+        let mut volumes = task.status.anonymous_volumes.iter();
+        volumes.any(|it| all.iter().take(*index).all(|later| covers(&later.spec, &it.target)))
+    };
+    all.iter().copied().enumerate().filter(keeps).map(|(_, task)| task).collect()
+}
+
+/// The tasks of the place that have had a container, the newest first.
+fn started<'a>(state: &'a State, task: &'a Task) -> Vec<&'a Task> {
+    if task.spec.lifecycle != Lifecycle::Compose {
+        return Vec::new();
+    }
+    let mut all: Vec<_> = state.tasks_beside(task).chain([task]).collect();
+    all.retain(|it| it.status.container.is_some() && it.desired != TaskState::Remove);
+    all.sort_by_key(|it| Reverse((runs(it), it.meta.updated_at, it.meta.created_at, it.id)));
+    all
 }
 
 fn runs(task: &Task) -> bool {

@@ -9,6 +9,7 @@
 //! * `writers`, `nested`: second writers, and an image's anonymous volumes inside named ones.
 //! * `review`: the warnings of these three about a new spec.
 //! * `anonymous`: the volumes without a name that a slot keeps from one task to the next.
+//! * `mount_changes`: the data that a service would lack after a change of its mounts.
 //! * `namesakes`: the volumes that two stacks would share because their names nest.
 //! * `placement`: which nodes can have a volume.
 //! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
@@ -30,6 +31,7 @@ pub mod failover;
 pub mod first_backup;
 pub mod group;
 pub mod hold;
+pub mod mount_changes;
 pub(crate) mod namesakes;
 pub mod nested;
 pub mod orders;

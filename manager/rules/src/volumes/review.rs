@@ -1,7 +1,7 @@
 //! The warnings about volumes that every client gets with a new spec, in a plan and in earnest.
 //! Pure.
 
-use super::{nested, protection, writers};
+use super::{mount_changes, nested, protection, writers};
 use shoal_model::{RecordedStack, ServiceSpec, is_named_after};
 use shoal_store::State;
 
@@ -18,10 +18,8 @@ pub(crate) fn warnings_in_file(
     is_rollback: bool,
     in_file: &[&str],
 ) -> Vec<String> {
-    let mut warnings = Vec::from_iter(
-        nested::update_warning(state, spec)
-            .or_else(|| super::anonymous::update_warning(state, spec)),
-    );
+    let mut warnings = Vec::from_iter(nested::update_warning(state, spec));
+    warnings.extend(mount_changes::warnings(state, spec));
     if spec.task.named_volumes().next().is_some() {
         warnings.extend(writers::warnings(state, spec, in_file));
         warnings.extend(taken_names(state, spec));

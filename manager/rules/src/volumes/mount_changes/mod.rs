@@ -1,0 +1,146 @@
+//! Keeps a change of its mounts from starting a service without its data. Pure. See "When a mount
+//! changes" in docs/reference/volumes.md.
+//!
+//! A database starts in an empty folder without complaint, so such a change needs the user's word.
+
+mod left;
+#[cfg(test)]
+mod tests;
+
+use super::anonymous;
+use crate::Failure;
+use crate::path_reports::{PathAnswers, PathQuestions};
+use left::{DataSource, LeftData, folder_of};
+use shoal_model::ServiceSpec;
+use shoal_model::host_path::PathKind;
+use shoal_model::lifecycle::Lifecycle;
+use shoal_model::spec::{Mount, MountKind};
+use shoal_model::volume::sharing::is_local_driver;
+use shoal_store::State;
+use std::collections::BTreeSet;
+
+/// Maximum number of paths that the nodes are asked about. The others may have data.
+const PATHS_MAX: usize = 200;
+
+/// Maximum number of mounts that one refusal lists.
+const ERRORS_MAX: usize = 20;
+
+/// The mounts that a version of a stack changes.
+pub struct MountChanges<'a> {
+    state: &'a State,
+    left: Vec<LeftData<'a>>,
+    is_rollback: bool,
+}
+
+impl<'a> MountChanges<'a> {
+    /// Compares the services of the version with those that the stack has, or has had.
+    pub fn new(
+        state: &'a State,
+        stack: &str,
+        specs: &[&'a ServiceSpec],
+        is_rollback: bool,
+    ) -> Self {
+        let left = specs.iter().flat_map(|spec| left::in_stack(state, stack, specs, spec));
+        Self { state, left: left.collect(), is_rollback }
+    }
+
+    /// Adds the paths whose content decides.
+    pub fn add_questions(&self, questions: &mut PathQuestions) {
+        let paths: BTreeSet<_> = self.left.iter().flat_map(LeftData::paths).collect();
+        for path in paths.into_iter().filter(|path| !path.contains("{{")).take(PATHS_MAX) {
+            for node in self.state.nodes().filter(|node| !node.is_down()) {
+                questions.entry(node.id).or_default().insert(path.to_owned());
+            }
+        }
+    }
+
+    /// Judges the changes by what the nodes have answered. The services in `unchanged` stay as
+    /// they are, whatever the version says.
+    ///
+    /// # Errors
+    /// One line for each mount at which a service would lack its data.
+    pub fn check(&self, unchanged: &[String], answers: &PathAnswers) -> Result<(), Failure> {
+        let changed = self.left.iter().filter(|left| !unchanged.contains(&left.spec.name));
+        let lost = changed.filter(|left| self.is_lost(left, answers)).take(ERRORS_MAX);
+        let lines: Vec<_> = lost.map(|left| left.refusal(self.state, answers)).collect();
+        if lines.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::precondition(format!(
+            "{}\nTo start without that data, which stays where it is, add --ignore-existing-data.",
+            lines.join("\n")
+        )))
+    }
+
+    fn is_lost(&self, left: &LeftData<'_>, answers: &PathAnswers) -> bool {
+        if left.nodes_with_data(answers).is_empty() {
+            return false;
+        }
+        let Some(new) = left.successor else { return self.is_lost_without_successor(left) };
+        match (left.source, &new.kind) {
+            // A new name is how a database gets a new volume for its next major version.
+            (DataSource::Volume { is_folder: false, .. }, MountKind::Volume { .. })
+                if folder_of(new).is_none() =>
+            {
+                false
+            }
+            // An adoption has left the path with the data of that day.
+            (DataSource::Volume { .. }, MountKind::Bind { .. }) if self.is_rollback => true,
+            _ => is_empty(self.state, new, answers),
+        }
+    }
+
+    /// Where a mount is only taken away, the image's `VOLUME` may take its place. A user who
+    /// deletes a line of the file knows of it, but one who rolls back may not.
+    fn is_lost_without_successor(&self, left: &LeftData<'_>) -> bool {
+        if let DataSource::Anonymous(volume) = left.source {
+            return volume.has_data;
+        }
+        let in_doubt = self.is_rollback && left.spec.task.lifecycle == Lifecycle::Compose;
+        anonymous::is_expected(self.state, left.spec, left.target).unwrap_or(in_doubt)
+    }
+}
+
+/// Refuses to roll one service back to `spec`, if an anonymous volume would replace its data.
+pub(crate) fn check_rollback(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
+    let is_lost = |left: &LeftData<'_>| {
+        spec.task.lifecycle == Lifecycle::Compose
+            && anonymous::is_expected(state, spec, left.target) == Some(true)
+    };
+    left::of_service(state, spec).into_iter().find(is_lost).map_or(Ok(()), |left| {
+        Err(Failure::precondition(format!(
+            "{}. If you mean that, use `shoal stack rollback --ignore-existing-data`, or \
+             `shoal svc update --mount-rm`",
+            left.loss(state, &PathAnswers::new())
+        )))
+    })
+}
+
+/// Says where the data stays that the service no longer gets with `spec`, through any client.
+pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let is_news = |left: &LeftData<'_>| match (left.source, left.successor) {
+        (DataSource::Anonymous(volume), new) => volume.has_data || new.is_some(),
+        (_, None) => spec.task.lifecycle == Lifecycle::Compose,
+        // The guards warn of this one.
+        (DataSource::Volume { .. }, Some(_)) => false,
+        (DataSource::Path(_), Some(_)) => true,
+    };
+    let left = left::of_service(state, spec).into_iter().filter(is_news);
+    left.map(|left| left.warning(state)).collect()
+}
+
+/// Whether a task would find nothing in the mount. A driver or a device may have anything.
+fn is_empty(state: &State, mount: &Mount, answers: &PathAnswers) -> bool {
+    match &mount.kind {
+        MountKind::Volume { name, driver, options, .. } => {
+            is_local_driver(driver)
+                && !options.contains_key("device")
+                && left::holders(state, name).is_empty()
+        }
+        MountKind::Bind { source, .. } => {
+            let mut reports = answers.values().filter_map(|reports| reports.get(source));
+            reports.all(|report| report.content.is_none() && report.kind != PathKind::Special)
+        }
+        MountKind::Tmpfs { .. } => true,
+    }
+}
