@@ -5,6 +5,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_engine::EngineError;
@@ -48,6 +49,11 @@ pub(super) enum DockerError {
     Remapped,
     #[error("container `{0}` of the project does not run: repeat the command")]
     NotRunning(String),
+    #[error(
+        "the Swarm starts no task there to read secret `{0}`: make that machine `active` in the \
+         Swarm, or run `shoal secret create {0} FILE`"
+    )]
+    NoReader(String),
     #[error("Docker's containers of `{0}` do not end: see `docker ps` there")]
     StillRunning(String),
     #[error("Docker's archive of image `{0}` has no image for this machine")]
@@ -93,9 +99,18 @@ impl Docker {
         serde_json::from_slice(&bytes).map_err(DockerError::exchange)
     }
 
-    pub(super) async fn post(&self, path: &str, body: Option<Value>) -> Result<()> {
-        let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
+    pub(super) async fn post(&self, path: &str) -> Result<()> {
+        whole(self.send(Method::POST, path, Vec::new()).await?).await.map(drop)
+    }
+
+    pub(super) async fn post_json(&self, path: &str, body: &(impl Serialize + Sync)) -> Result<()> {
+        let body = serde_json::to_vec(body).map_err(DockerError::exchange)?;
         whole(self.send(Method::POST, path, body).await?).await.map(drop)
+    }
+
+    /// An object that is gone already is no error.
+    pub(super) async fn delete(&self, path: &str) -> Result<()> {
+        unless(StatusCode::NOT_FOUND, self.send(Method::DELETE, path, Vec::new()).await).map(drop)
     }
 
     pub(super) async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Incoming> {
@@ -142,7 +157,7 @@ pub(super) fn segment(name: &str) -> Result<&str> {
     if is_valid { Ok(name) } else { Err(DockerError::Name(name.to_owned())) }
 }
 
-async fn whole(body: Incoming) -> Result<Bytes> {
+pub(super) async fn whole(body: Incoming) -> Result<Bytes> {
     let mut body = Limited::new(body, ANSWER_BYTES_MAX);
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {

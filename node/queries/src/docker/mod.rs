@@ -1,7 +1,7 @@
 //! The Docker daemon beside this node: what it has of a project, and the steps that move the
 //! project in. See docs/guides/from-docker.md.
 //!
-//! Nothing here removes a volume, an image or a container of Compose, or starts a Docker that is
+//! Nothing here removes a user's volume, image or container of Compose, or starts a Docker that is
 //! stopped. A step that has begun runs to its end, even if its caller gives up.
 
 mod api;
@@ -10,6 +10,8 @@ mod existing;
 mod objects;
 mod project;
 mod question;
+mod requests;
+mod secrets;
 mod steps;
 mod swarm_port;
 
@@ -51,7 +53,7 @@ async fn answer(
             json::write(&steps::take_image(engine, &docker, &image).await?)
         }
         (DockerRequest::ReadSecret(place), Some(docker)) => {
-            json::write(&steps::read_secret(&docker, project, place).await?)
+            json::write(&secrets::read(&docker, project, place).await?)
         }
         (DockerRequest::Step(step), Some(docker)) => {
             let _turn = STEPPING.lock().await;

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_model::netstate::STACK_LABEL;
-use shoal_wire::docker::value::Labels;
+use shoal_wire::docker::value::{Base64, Labels};
 
 const TASK_LABEL: &str = "com.docker.swarm.service.name";
 
@@ -45,7 +45,9 @@ answers! {
         is_writable: bool,
     }
     Volume { driver: String, mountpoint: String, options: Labels }
-    Image { size: u64, repo_digests: Vec<String> }
+    SwarmFile { #[serde(rename = "ID")] id: String, spec: SwarmFileSpec }
+    SwarmFileSpec { name: String, data: Base64 }
+    Image { id: String, size: u64, repo_digests: Vec<String> }
     Service { #[serde(rename = "ID")] id: String, spec: ServiceSpec }
     ServiceSpec { name: String, labels: Labels, task_template: TaskSpec }
     TaskSpec { container_spec: ContainerSpec }

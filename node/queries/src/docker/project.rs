@@ -3,8 +3,8 @@
 use super::api::{Docker, DockerError, Result, decode, unless};
 use super::content;
 use super::objects::{
-    DaemonInfo, FileReference, Image, Inspected, Listed, Mount, RestartPolicy, Service, Task,
-    is_task, service_of,
+    DaemonInfo, FileReference, Image, Inspected, Listed, Mount, RestartPolicy, Service, SwarmFile,
+    Task, is_task, service_of,
 };
 use crate::json;
 use hyper::StatusCode;
@@ -81,7 +81,14 @@ pub(super) async fn survey(
     let root = &engine.options().data_root;
     let [_, free_bytes] =
         shoal_history::usage::disk_space(root).map_err(DockerError::file("measure", root))?;
+    let (secrets, configs) = if project.services.is_empty() || !info.swarm.control_available {
+        Default::default()
+    } else {
+        (names(docker, "/secrets").await?, names(docker, "/configs").await?)
+    };
     Ok(DockerSurvey {
+        secrets,
+        configs,
         swarm_node: info.swarm.node_id,
         swarm_manager: info.swarm.control_available,
         containers: project.containers,
@@ -92,6 +99,10 @@ pub(super) async fn survey(
         free_bytes,
         ..DockerSurvey::default()
     })
+}
+
+async fn names(docker: &Docker, path: &str) -> Result<Vec<String>> {
+    Ok(docker.get::<Vec<SwarmFile>>(path).await?.into_iter().map(|it| it.spec.name).collect())
 }
 
 async fn look_at(docker: &Docker, mount: &mut DockerMount, strangers: &[Listed]) -> Result<()> {

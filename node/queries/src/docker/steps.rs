@@ -1,28 +1,24 @@
-//! Takes a project's images and secrets, stops it, and starts it again.
+//! Takes a project's images, stops it, and starts it again.
 
 use super::api::{Docker, DockerError, Result, segment, unless};
 use super::objects::{Image, Inspected, Listed, RestartPolicy, SwarmNode, is_task, service_of};
 use super::project::{Project, SavedService, file_of};
+use super::requests::{ContainerUpdate, NewContainer, NewHostConfig};
 use futures_util::{TryStreamExt as _, future};
 use http_body_util::BodyExt as _;
 use hyper::{Method, StatusCode};
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_engine::EngineHandle;
 use shoal_image::ProgressSink;
 use shoal_model::reference::Reference;
-use shoal_wire::docker::value::Base64;
-use shoal_wire::v1::from_docker::{
-    DockerContainer, DockerImage, MoveAction, MoveStep, SecretContent, SecretPlace, TakenImage,
-};
+use shoal_wire::v1::from_docker::{DockerContainer, DockerImage, MoveAction, MoveStep, TakenImage};
 use std::io;
-use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio_util::io::StreamReader;
 
 /// The repository in which taken images have a tag. Under their own names they would hide the
 /// registry's newer images from every later deployment.
 const TAKEN_IMAGES: &str = "docker.invalid/taken";
-const SECRET_BYTES_MAX: u64 = 1 << 20;
 /// The time to end for a container that can write data and sets none. Docker's 10 s are too few for
 /// a large database.
 const WRITER_GRACE_S: i64 = 60;
@@ -61,29 +57,6 @@ pub(super) async fn take_image(
     Ok(TakenImage { digest: pin.digest.to_string(), os: pin.platform.os, architecture })
 }
 
-/// Docker's API gives no secret, and `docker cp` gives an empty file. The container's own view of
-/// its files has it, and needs no program in the image.
-pub(super) async fn read_secret(
-    docker: &Docker,
-    project: &str,
-    place: SecretPlace,
-) -> Result<SecretContent> {
-    let path = format!("/containers/{}/json", segment(&place.container)?);
-    let found: Inspected = docker.get(&path).await?;
-    if !found.state.running || service_of(&found.config.labels, project).is_none() {
-        return Err(DockerError::NotRunning(place.container));
-    }
-    let root = format!("/proc/{}/root", found.state.pid);
-    shoal_spawn::blocking(move || {
-        let path = Path::new(&place.name);
-        let read = shoal_tree::Root::open(Path::new(&root))
-            .and_then(|root| root.read(path, SECRET_BYTES_MAX))
-            .and_then(|data| data.ok_or_else(|| io::ErrorKind::NotFound.into()));
-        Ok(SecretContent { data: Base64(read.map_err(DockerError::file("read", path))?) })
-    })
-    .await
-}
-
 pub(super) async fn take(
     engine: &EngineHandle,
     docker: &Docker,
@@ -120,19 +93,19 @@ async fn keep_anonymous_volumes(docker: &Docker, container: &DockerContainer) ->
     if !container.task || binds.is_empty() {
         return Ok(());
     }
-    let host = json!({ "Binds": binds, "NetworkMode": "none" });
-    let body = json!({ "Image": container.image_id, "Entrypoint": ["true"], "HostConfig": host });
+    let host_config = NewHostConfig { binds, network_mode: "none" };
+    let body =
+        NewContainer { image: container.image_id.clone(), entrypoint: ["true"], host_config };
     let path =
         format!("/containers/create?name={}.volumes.{:.12}", container.service, container.id);
-    unless(StatusCode::CONFLICT, docker.post(&path, Some(body)).await).map(drop)
+    unless(StatusCode::CONFLICT, docker.post_json(&path, &body).await).map(drop)
 }
 
 async fn stop(docker: &Docker, name: &str, saved: &Project, services: &[String]) -> Result<()> {
     // A service without replicas would keep its ports, and a global one can't be scaled.
     for service in services {
         if saved.services.get(service).is_some_and(|saved| !is_job(&saved.spec)) {
-            let path = format!("/services/{service}");
-            unless(StatusCode::NOT_FOUND, docker.send(Method::DELETE, &path, Vec::new()).await)?;
+            docker.delete(&format!("/services/{service}")).await?;
         }
     }
     let began = Instant::now();
@@ -165,11 +138,12 @@ async fn stop_container(docker: &Docker, id: &str) -> Result<()> {
     if found.config.stop_timeout.is_none() && found.mounts.iter().any(|mount| mount.is_writable) {
         path.push_str(&format!("?t={WRITER_GRACE_S}"));
     }
-    docker.post(&path, None).await
+    docker.post(&path).await
 }
 
 async fn set_restart_policy(docker: &Docker, id: &str, policy: &RestartPolicy) -> Result<()> {
-    docker.post(&format!("/containers/{id}/update"), Some(json!({ "RestartPolicy": policy }))).await
+    let body = ContainerUpdate { restart_policy: policy.clone() };
+    docker.post_json(&format!("/containers/{id}/update"), &body).await
 }
 
 /// Starts all that can be started, in the order of the last start, and returns the first error.
@@ -182,7 +156,7 @@ async fn resume(docker: &Docker, mut saved: Project) -> Result<()> {
             outcomes.push(set_restart_policy(docker, id, policy).await);
         }
         if *was_running {
-            outcomes.push(docker.post(&format!("/containers/{id}/start"), None).await);
+            outcomes.push(docker.post(&format!("/containers/{id}/start")).await);
         }
     }
     for (name, service) in saved.services {
@@ -190,7 +164,7 @@ async fn resume(docker: &Docker, mut saved: Project) -> Result<()> {
         if unless(StatusCode::NOT_FOUND, present)?.is_none() && !is_job(&service.spec) {
             let nodes: Vec<SwarmNode> = docker.get("/nodes").await?;
             outcomes
-                .push(docker.post("/services/create", Some(with_its_data(service, &nodes))).await);
+                .push(docker.post_json("/services/create", &with_its_data(service, &nodes)).await);
         }
     }
     outcomes.into_iter().collect()

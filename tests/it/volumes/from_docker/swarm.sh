@@ -14,6 +14,8 @@ address=$(docker info -f '{{.Swarm.NodeAddr}}')
 swarm swarm init --advertise-addr "$address"
 real worker1 docker swarm join --token "$(swarm swarm join-token -q worker)" "$address"
 printf 'hunter2' | swarm secret create password -
+printf unused | swarm secret create spare -
+printf unread | swarm config create motd -
 swarm config create rows "${0%/*}/rows.sh"
 in_project shop
 # The host's network needs neither IPVS nor VXLAN in the kernel.
@@ -49,7 +51,11 @@ for node in manager1 worker1; do soon test -s "$HOSTS/$node/docker/volumes/shop_
 
 refused 'has no named volume' shoal stack deploy --from-docker -c compose.yaml shop
 sed -i 's|/cache|cache:/cache|; s|state: {}|&, cache: {}|' compose.yaml
+# No task of the Swarm has these two.
+sed -i 's|\[password|&, spare|; s|\[rows|&, motd|; s|^secrets: {|&spare: {external: true}, |; s|^configs: {|&motd: {external: true}, |' compose.yaml
 shoal stack deploy --from-docker -c compose.yaml shop
+is unusedunread shoal svc exec shop_db cat /run/secrets/spare /motd
+lacks reader swarm image ls
 is '' swarm service ls -q
 has last cat "$their_rows"
 is "$(one_line "$(cat "$their_rows")")" shoal svc exec shop_db grep -v shoal /data/rows

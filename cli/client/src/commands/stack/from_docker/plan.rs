@@ -105,7 +105,8 @@ pub(super) fn pin(stack: &mut Stack, name: &str, digest: &str, platforms: &[Plat
     }
 }
 
-/// Finds each of the `missing` secrets and configs in a running task.
+/// Finds each of the `missing` secrets and configs in a running task, or else on a manager of the
+/// Swarm.
 pub(super) fn secrets(
     missing: &[Secret],
     surveys: &[DockerSurvey],
@@ -125,10 +126,22 @@ pub(super) fn secrets(
             })
         });
         let (kind, name) = (noun(secret), &secret.name);
-        place.map(|place| (secret.clone(), place)).ok_or_else(|| {
+        let on_manager = || {
+            let has_it = |node: &&DockerSurvey| {
+                let names = if is_config { &node.configs } else { &node.secrets };
+                names.contains(name)
+            };
+            Some(SecretPlace {
+                node: surveys.iter().find(has_it)?.node_id.clone(),
+                source: if is_config { SecretSource::Config } else { SecretSource::Secret },
+                container: String::new(),
+                name: name.clone(),
+            })
+        };
+        place.or_else(on_manager).map(|place| (secret.clone(), place)).ok_or_else(|| {
             CliError::Refused(format!(
-                "{}: {kind} `{name}` is in no running task of Docker, so it can't be read: start a \
-                 service with it there, or run `shoal {kind} create {name} FILE`",
+                "{}: {kind} `{name}` is neither in the cluster nor in Docker: \
+                 run `shoal {kind} create {name} FILE`",
                 secret.place
             ))
         })
@@ -192,8 +205,15 @@ impl MovePlan {
             for image in self.images.iter().filter(|image| image.node == node.node_id) {
                 lines.push(format!("{on}: take image {}", image.name));
             }
-            for (secret, _) in self.secrets.iter().filter(|(_, place)| place.node == node.node_id) {
-                lines.push(format!("{on}: take {} {}", noun(secret), secret.name));
+            for (secret, place) in
+                self.secrets.iter().filter(|(_, place)| place.node == node.node_id)
+            {
+                let how = if place.source == SecretSource::Secret {
+                    ", with a service that runs in the Swarm for a moment"
+                } else {
+                    ""
+                };
+                lines.push(format!("{on}: take {} {}{how}", noun(secret), secret.name));
             }
             let running = node.containers.iter().filter(|container| container.running);
             for service in running.map(|container| &container.service).collect::<BTreeSet<_>>() {
