@@ -160,14 +160,18 @@ async fn resume(docker: &Docker, mut saved: Project) -> Result<()> {
         }
     }
     for (name, service) in saved.services {
-        let present = docker.document(&format!("/services/{name}")).await;
-        if unless(StatusCode::NOT_FOUND, present)?.is_none() && !is_job(&service.spec) {
-            let nodes: Vec<SwarmNode> = docker.get("/nodes").await?;
-            outcomes
-                .push(docker.post_json("/services/create", &with_its_data(service, &nodes)).await);
-        }
+        outcomes.push(create_again(docker, &name, service).await);
     }
     outcomes.into_iter().collect()
+}
+
+async fn create_again(docker: &Docker, name: &str, service: SavedService) -> Result<()> {
+    let present = docker.document(&format!("/services/{name}")).await;
+    if is_job(&service.spec) || unless(StatusCode::NOT_FOUND, present)?.is_some() {
+        return Ok(());
+    }
+    let nodes: Vec<SwarmNode> = docker.get("/nodes").await?;
+    docker.post_json("/services/create", &with_its_data(service, &nodes)).await
 }
 
 /// A job stays in its Swarm, because creating it again would run it again.
