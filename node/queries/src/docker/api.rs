@@ -54,7 +54,10 @@ pub(super) enum DockerError {
          Swarm, or run `shoal secret create {0} FILE`"
     )]
     NoReader(String),
-    #[error("Docker's containers of `{0}` do not end: see `docker ps` there")]
+    #[error(
+        "Docker's containers of `{0}` do not end, and were not killed: see `docker logs` there. If \
+         they end later, start them again or repeat the command"
+    )]
     StillRunning(String),
     #[error("Docker's archive of image `{0}` has no image for this machine")]
     NoImage(String),

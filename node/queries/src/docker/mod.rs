@@ -13,6 +13,7 @@ mod question;
 mod requests;
 mod secrets;
 mod steps;
+mod stop_signal;
 mod swarm_port;
 
 pub use question::{AskDocker, DockerRequest};

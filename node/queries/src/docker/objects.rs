@@ -2,6 +2,7 @@
 //! Shoal does not support, but another's container must be readable whatever it uses.
 
 use serde::{Deserialize, Serialize};
+use shoal_model::host_path::is_of_system;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_wire::docker::value::{Base64, Labels};
 
@@ -32,7 +33,13 @@ answers! {
         mounts: Vec<Mount>,
     }
     RunState { running: bool, pid: u32, started_at: String, exit_code: i64 }
-    ContainerConfig { hostname: String, image: String, labels: Labels, stop_timeout: Option<i64> }
+    ContainerConfig {
+        hostname: String,
+        image: String,
+        labels: Labels,
+        stop_signal: String,
+        stop_timeout: Option<i64>,
+    }
     HostConfig { restart_policy: RestartPolicy }
     RestartPolicy { name: String, maximum_retry_count: i64 }
     Mount {
@@ -67,6 +74,13 @@ answers! {
 impl Listed {
     pub(super) fn is_running(&self) -> bool {
         matches!(self.state.as_str(), "running" | "paused" | "restarting")
+    }
+}
+
+impl Mount {
+    pub(super) fn may_hold_data(&self) -> bool {
+        let is_own_path = self.kind == "bind" && !is_of_system(&self.source);
+        self.is_writable && (self.kind == "volume" || is_own_path)
     }
 }
 

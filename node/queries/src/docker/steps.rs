@@ -1,9 +1,12 @@
 //! Takes a project's images, stops it, and starts it again.
 
 use super::api::{Docker, DockerError, Result, segment, unless};
-use super::objects::{Image, Inspected, Listed, RestartPolicy, SwarmNode, is_task, service_of};
+use super::objects::{
+    Image, Inspected, Listed, Mount, RestartPolicy, SwarmNode, is_task, service_of,
+};
 use super::project::{Project, SavedService, file_of};
 use super::requests::{ContainerUpdate, NewContainer, NewHostConfig};
+use super::stop_signal;
 use futures_util::{TryStreamExt as _, future};
 use http_body_util::BodyExt as _;
 use hyper::{Method, StatusCode};
@@ -13,15 +16,13 @@ use shoal_image::ProgressSink;
 use shoal_model::reference::Reference;
 use shoal_wire::v1::from_docker::{DockerContainer, DockerImage, MoveAction, MoveStep, TakenImage};
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio_util::io::StreamReader;
 
 /// The repository in which taken images have a tag. Under their own names they would hide the
 /// registry's newer images from every later deployment.
 const TAKEN_IMAGES: &str = "docker.invalid/taken";
-/// The time to end for a container that can write data and sets none. Docker's 10 s are too few for
-/// a large database.
-const WRITER_GRACE_S: i64 = 60;
+/// After this long the step fails. It kills nothing.
 const END_WAIT_MAX: Duration = Duration::from_mins(30);
 const END_PERIOD: Duration = Duration::from_millis(100);
 /// The length of the name that Docker gives an anonymous volume.
@@ -108,8 +109,12 @@ async fn stop(docker: &Docker, name: &str, saved: &Project, services: &[String])
             docker.delete(&format!("/services/{service}")).await?;
         }
     }
-    let began = Instant::now();
-    while began.elapsed() < END_WAIT_MAX {
+    let ending = tokio::time::timeout(END_WAIT_MAX, end_containers(docker, name, services)).await;
+    ending.map_err(|_| DockerError::StillRunning(services.join(", ")))?
+}
+
+async fn end_containers(docker: &Docker, name: &str, services: &[String]) -> Result<()> {
+    loop {
         let mut own: Vec<Listed> = docker.get("/containers/json?all=1").await?;
         own.retain(|it| service_of(&it.labels, name).is_some_and(|it| services.contains(&it)));
         let mut stops = Vec::new();
@@ -118,27 +123,30 @@ async fn stop(docker: &Docker, name: &str, saved: &Project, services: &[String])
                 stops.push(stop_container(docker, &container.id));
             }
         }
-        future::join_all(stops).await.into_iter().collect::<Result<()>>()?;
+        for outcome in future::join_all(stops).await {
+            unless(StatusCode::NOT_FOUND, outcome)?;
+        }
         if !own.iter().any(|container| is_task(&container.labels) && container.is_running()) {
             return Ok(());
         }
         tokio::time::sleep(END_PERIOD).await;
     }
-    Err(DockerError::StillRunning(services.join(", ")))
 }
 
-/// Docker answers when the container has ended.
+/// Docker answers when the container has ended. No limit suits every database, so one that may be
+/// writing its data out is killed only by its own `stop_grace_period`.
 async fn stop_container(docker: &Docker, id: &str) -> Result<()> {
     let found: Inspected = docker.get(&format!("/containers/{id}/json")).await?;
     if found.host_config.restart_policy.restarts() {
         let never = RestartPolicy { name: "no".to_owned(), maximum_retry_count: 0 };
         set_restart_policy(docker, id, &never).await?;
     }
-    let mut path = format!("/containers/{id}/stop");
-    if found.config.stop_timeout.is_none() && found.mounts.iter().any(|mount| mount.is_writable) {
-        path.push_str(&format!("?t={WRITER_GRACE_S}"));
-    }
-    docker.post(&path).await
+    let Inspected { state, config, mounts, .. } = found;
+    let is_spared = config.stop_timeout.is_none()
+        && mounts.iter().any(Mount::may_hold_data)
+        && !stop_signal::is_ignored(state.pid, &config.stop_signal);
+    let limit = if is_spared { "?t=-1" } else { "" };
+    docker.post(&format!("/containers/{id}/stop{limit}")).await
 }
 
 async fn set_restart_policy(docker: &Docker, id: &str, policy: &RestartPolicy) -> Result<()> {

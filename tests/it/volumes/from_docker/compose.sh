@@ -33,7 +33,6 @@ services:
   web:
     image: only-in-docker
     command: sleep 1000
-    stop_signal: SIGKILL
     depends_on: [db]
     volumes: [/srv/media:/media]
 networks: {edge: {external: true}}
@@ -55,12 +54,17 @@ sed 's|only-in-docker|127.0.0.1:1/nowhere|' compose.yaml >wrong.yaml
 refused 'Docker runs no image' shoal deploy --from-docker -c wrong.yaml
 lacks last theirs logs shop-db-1
 
+# The database outlasts Docker's time limit, and only `web`, which ignores its signal, is killed.
 # The deployment is refused after the data was copied.
 begin_move
+soon has 'the move waits' grep -A9 'Stopping shop_db' "$LAPTOP/log"
+is 'true no' their_db
 shoal network rm edge
 let_end
 if wait $!; then fail 'the move has worked without its network'; fi
 has 'Docker runs shop again' cat "$LAPTOP/log"
+got_has 'shop_web has ended with code 137'
+no_match 'shop_db has ended' "$LAPTOP/log"
 is 'true always' their_db
 is '' shoal volume ls --cluster -q
 shoal network create -d overlay edge

@@ -178,12 +178,13 @@ async fn take_data(
         nodes.step(&before, MoveAction::Save, &[]).await?;
         for services in plan::stop_order(&loaded.stack) {
             print(&format!("Stopping {} in Docker\n", services.join(", ")))?;
-            nodes.step(&before, MoveAction::Stop, &services).await?;
+            nodes.stop(&before, &services).await?;
         }
     }
     let after = nodes.survey(Vec::new()).await?;
     let data = DataPlan::of(&loaded.stack, &after, volumes)?;
     data.check_against(shown, &after)?;
+    plan::unclean_ends(&after).into_iter().for_each(warn);
     for line in data.left_behind.iter().filter(|line| !shown.left_behind.contains(line)) {
         if !args.wait.ignore_existing_data {
             return Err(CliError::Refused(format!(

@@ -19,6 +19,11 @@ use shoal_wire::v1::from_docker::{
 };
 use shoal_wire::v1::placement::{ASSIGN_PATH, PathAssignment};
 use shoal_wire::v1::volume::{ADOPT, Adoption, CANCEL, LIST, REMOVE, Volume};
+use std::pin::pin;
+use std::time::Duration;
+
+/// After this long, the user hears why a stop goes on. Docker's own limit is 10 s.
+const SLOW_STOP: Duration = Duration::from_secs(12);
 
 /// One project in the Docker daemons of all nodes.
 pub(super) struct DockerNodes<'a> {
@@ -96,6 +101,19 @@ impl DockerNodes<'_> {
             self.step_on(node, action, services).await?;
         }
         Ok(())
+    }
+
+    /// Returns when the containers of these services have ended.
+    pub(super) async fn stop(&self, surveys: &[DockerSurvey], services: &[String]) -> Result<()> {
+        let mut stopping = pin!(self.step(surveys, MoveAction::Stop, services));
+        if let Ok(outcome) = tokio::time::timeout(SLOW_STOP, &mut stopping).await {
+            return outcome;
+        }
+        eprintln!(
+            "A container is still ending, and may be writing its data, so the move waits. If it \
+             hangs, end it with `docker kill` on its machine, and the move goes on."
+        );
+        stopping.await
     }
 
     /// Starts what was stopped. If one node fails, the others still do.

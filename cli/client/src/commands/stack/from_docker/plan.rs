@@ -11,13 +11,17 @@ use shoal_model::secret::SecretKind;
 use shoal_wire::docker::secret::SecretSpec;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::docker::value::Base64;
-use shoal_wire::v1::from_docker::{DockerImage, DockerSurvey, SecretPlace, SecretSource};
+use shoal_wire::v1::from_docker::{
+    DockerImage, DockerSurvey, MountContent, SecretPlace, SecretSource,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A node keeps an image both packed and unpacked.
 const IMAGE_COPIES: u64 = 2;
 /// This share of a node's free space must remain after the move.
 const RESERVE_DIVISOR: u64 = 10;
+/// The exit codes of a program that has obeyed: 0, or that of SIGINT or SIGTERM.
+const CLEAN_EXITS: [i64; 3] = [0, 130, 143];
 
 pub(super) struct MovePlan {
     pub(super) data: DataPlan,
@@ -71,6 +75,23 @@ pub(super) fn check_way_back(surveys: &[DockerSurvey]) -> Result<()> {
             lost.service
         )))
     })
+}
+
+/// A sentence for each container with data that was killed, or has failed as it stopped. The move
+/// goes on, because Docker would start the same program on the same files.
+pub(super) fn unclean_ends(surveys: &[DockerSurvey]) -> Vec<String> {
+    let unclean = surveys.iter().flat_map(|node| &node.containers).filter(|it| {
+        it.was_running
+            && !CLEAN_EXITS.contains(&it.exit_code)
+            && it.mounts.iter().any(|mount| mount.writable && mount.content == MountContent::Folder)
+    });
+    let sentences = unclean.map(|it| {
+        format!(
+            "{} has ended with code {} in Docker, so it may find its data as after a crash",
+            it.service, it.exit_code
+        )
+    });
+    sentences.collect()
 }
 
 /// The images that Docker runs under the names in the files. If a name stands for several, as on
@@ -225,7 +246,8 @@ impl MovePlan {
             }
             if !node.services.is_empty() {
                 lines.push(format!(
-                    "{on}: save the specs of the Swarm's services, and remove those"
+                    "{on}: save the specs of the Swarm's services, and remove those. The Swarm \
+                     kills a task after its `stop_grace_period`, 10 s by default"
                 ));
             }
         }
