@@ -86,8 +86,13 @@ RULES = {
     "audit": (PLAIN, r"audit/([a-z]+/[0-9]+|open)\.jsonl"),
     "audit-cursor": (STATE, f"audit/sent-{ID}"),
     "access-log": (PLAIN, r"access\.log"),
+    "docker-root": (STATE, "docker-root"),
+    "from-docker": (STATE, r"from-docker/[^/]+\.json"),
+    "from-docker-spare": (SPARE, r"from-docker/[^/]+\.json\.spare"),
 }
 ONLY_IN_MOVES = {"received"}
+# These need a dockerd, so volumes/from_docker/swarm.sh damages them.
+ONLY_BESIDE_DOCKER = {"docker-root", "from-docker", "from-docker-spare"}
 # These come and go while a file is replaced, or are what the daemon has set aside.
 PASSING = re.compile(r".*\.(tmp|next|damaged[-0-9]*)|images/tmp/.*")
 
@@ -123,7 +128,7 @@ def check(roots):
     protected = [path for path, kind in found if kind and RULES[kind][0] in (STATE, SPARE, IDENTITY)]
     faults += [f"no valid checksum on {path}" for path in protected if not has_checksum(path)]
     # A rule that matches nothing would hide that the story no longer uses what makes the file.
-    faults += [f"no file of the kind {kind}" for kind in RULES.keys() - ONLY_IN_MOVES - {kind for _, kind in found}]
+    faults += [f"no file of the kind {kind}" for kind in RULES.keys() - ONLY_IN_MOVES - ONLY_BESIDE_DOCKER - {kind for _, kind in found}]
     if faults:
         sys.exit("\n".join(faults))
 

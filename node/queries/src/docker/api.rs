@@ -55,6 +55,10 @@ pub(super) enum DockerError {
     )]
     NoReader(String),
     #[error(
+        "it has no note from which to start `{0}` again, so it stops nothing: repeat the command"
+    )]
+    NotSaved(String),
+    #[error(
         "Docker's containers of `{0}` do not end, and were not killed: see `docker logs` there. If \
          they end later, start them again or repeat the command"
     )]

@@ -15,6 +15,8 @@ mod secrets;
 mod steps;
 mod stop_signal;
 mod swarm_port;
+#[cfg(test)]
+mod tests;
 
 pub use question::{AskDocker, DockerRequest};
 pub use swarm_port::{is_in_swarm, is_in_swarm_blocking};
@@ -46,8 +48,10 @@ async fn answer(
             json::write(&existing::find(engine, docker.as_ref(), project, &wanted.mounts).await?)
         }
         (DockerRequest::Survey(request), docker) => {
-            drop(STEPPING.lock().await);
-            json::write(&project::survey(engine, docker.as_ref(), project, request).await?)
+            let turn = STEPPING.lock().await;
+            let saved = project::Project::saved(&project::file_of(engine, project))?;
+            drop(turn);
+            json::write(&project::survey(engine, docker.as_ref(), project, saved, request).await?)
         }
         (_, None) => return Err(DockerError::Absent),
         (DockerRequest::TakeImage(image), Some(docker)) => {

@@ -48,15 +48,15 @@ pub(super) async fn survey(
     engine: &EngineHandle,
     docker: Option<&Docker>,
     name: &str,
+    saved: Option<Project>,
     request: SurveyRequest,
 ) -> Result<DockerSurvey> {
-    let file = file_of(engine, name);
-    let saved_in = file.exists().then(|| file.display().to_string());
+    let saved_in = saved.is_some().then(|| file_of(engine, name).display().to_string());
     let Some(docker) = docker else {
         return saved_in.map_or(Ok(DockerSurvey::default()), |_| Err(DockerError::Absent));
     };
     let info: DaemonInfo = docker.get("/info").await?;
-    let mut project = Project::read(docker, name, &file).await?;
+    let mut project = Project::read(docker, name, saved).await?;
     if !project.containers.is_empty() && info.security_options.iter().any(|it| it == "name=userns")
     {
         return Err(DockerError::Remapped);
@@ -125,7 +125,7 @@ async fn look_at(docker: &Docker, mount: &mut DockerMount, strangers: &[Listed])
 }
 
 impl Project {
-    pub(super) async fn read(docker: &Docker, name: &str, file: &Path) -> Result<Self> {
+    pub(super) async fn read(docker: &Docker, name: &str, saved: Option<Self>) -> Result<Self> {
         let mut project = Self::default();
         for listed in docker.get::<Vec<Listed>>("/containers/json?all=1").await? {
             let Some(service) = service_of(&listed.labels, name) else { continue };
@@ -146,7 +146,7 @@ impl Project {
                 }
             }
         }
-        Ok(project.completed_by(Self::saved(file)?))
+        Ok(project.completed_by(saved.unwrap_or_default()))
     }
 
     fn add_container(&mut self, id: String, service: String, found: Inspected) {
@@ -205,13 +205,20 @@ impl Project {
         }
     }
 
-    /// Empty if nothing was saved.
-    pub(super) fn saved(file: &Path) -> Result<Self> {
-        let read = state::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        match read {
-            Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            read => read.map_err(DockerError::file("read", file)),
+    /// `None` if nothing was saved. This may repair the file, so no step may run meanwhile.
+    pub(super) fn saved(file: &Path) -> Result<Option<Self>> {
+        let read = state::parse_with_spare(file, |bytes| serde_json::from_slice::<Self>(bytes));
+        match read.and_then(|parsed| Ok(parsed?)) {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(DockerError::file("read", file)),
         }
+    }
+
+    pub(super) fn forget(file: &Path) -> Result<()> {
+        for path in [state::spare_path(file), file.to_owned()].iter().filter(|it| it.exists()) {
+            std::fs::remove_file(path).map_err(DockerError::file("remove", path))?;
+        }
+        Ok(())
     }
 
     pub(super) async fn save(&self, file: &Path) -> Result<()> {
@@ -220,7 +227,7 @@ impl Project {
             let folder = path.with_file_name("");
             std::fs::create_dir_all(&folder)?;
             sync_dir(&folder.join(".."))?;
-            state::write(&path, text.as_bytes(), 0o600, Durability::Synced)
+            state::write_with_spare(&path, text.as_bytes(), Durability::Synced)
         });
         writing.await?.map_err(DockerError::file("write", file))
     }

@@ -16,12 +16,15 @@ use shoal_image::ProgressSink;
 use shoal_model::reference::Reference;
 use shoal_wire::v1::from_docker::{DockerContainer, DockerImage, MoveAction, MoveStep, TakenImage};
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 use tokio_util::io::StreamReader;
 
 /// The repository in which taken images have a tag. Under their own names they would hide the
 /// registry's newer images from every later deployment.
 const TAKEN_IMAGES: &str = "docker.invalid/taken";
+/// Docker's time limit for a container that sets none.
+const USUAL_GRACE: Duration = Duration::from_secs(10);
 /// After this long the step fails. It kills nothing.
 const END_WAIT_MAX: Duration = Duration::from_mins(30);
 const END_PERIOD: Duration = Duration::from_millis(100);
@@ -65,20 +68,21 @@ pub(super) async fn take(
     step: &MoveStep,
 ) -> Result<()> {
     let file = file_of(engine, name);
-    match step.action {
-        MoveAction::Save | MoveAction::HandOver => {
-            let mut project = Project::read(docker, name, &file).await?;
+    match (step.action, Project::saved(&file)?) {
+        (MoveAction::Save | MoveAction::HandOver, saved) => {
+            let mut project = Project::read(docker, name, saved).await?;
             project.is_handed_over = step.action == MoveAction::HandOver;
             for container in &project.containers {
                 keep_anonymous_volumes(docker, container).await?;
             }
             project.save(&file).await
         }
-        MoveAction::Stop => stop(docker, name, &Project::saved(&file)?, &step.services).await,
-        MoveAction::Resume if !file.exists() => Ok(()),
-        MoveAction::Resume => {
-            resume(docker, Project::saved(&file)?).await?;
-            std::fs::remove_file(&file).map_err(DockerError::file("remove", &file))
+        (MoveAction::Stop, Some(saved)) => stop(docker, name, &saved, &step.services).await,
+        (MoveAction::Stop, None) => Err(DockerError::NotSaved(name.to_owned())),
+        (MoveAction::Resume, None) => Ok(()),
+        (MoveAction::Resume, Some(saved)) => {
+            resume(docker, saved).await?;
+            Project::forget(&file)
         }
     }
 }
@@ -145,8 +149,15 @@ async fn stop_container(docker: &Docker, id: &str) -> Result<()> {
     let is_spared = config.stop_timeout.is_none()
         && mounts.iter().any(Mount::may_hold_data)
         && !stop_signal::is_ignored(state.pid, &config.stop_signal);
-    let limit = if is_spared { "?t=-1" } else { "" };
-    docker.post(&format!("/containers/{id}/stop{limit}")).await
+    let path = format!("/containers/{id}/stop{}", if is_spared { "?t=-1" } else { "" });
+    let mut stopping = pin!(docker.post(&path));
+    if let Ok(outcome) = tokio::time::timeout(USUAL_GRACE, &mut stopping).await {
+        return outcome;
+    }
+    if is_spared && stop_signal::was_dropped(state.pid, &config.stop_signal) {
+        unless(StatusCode::CONFLICT, docker.post(&format!("/containers/{id}/kill")).await)?;
+    }
+    stopping.await
 }
 
 async fn set_restart_policy(docker: &Docker, id: &str, policy: &RestartPolicy) -> Result<()> {

@@ -6,6 +6,7 @@
 swarm() { real manager1 docker "$@"; }
 their_task() { real worker1 docker exec "$(real worker1 containers shop_db)" "$@"; }
 mesh_port() { nsenter --net="$NETNS/worker1" ss -Huln | grep -o ':47[89][90]\b' | sort -u; }
+damage() { has "$3" python3 "${0%/*}/../../daemon/damaged_files.py" "$1" "$HOSTS/$2/data" "$3"; }
 their_rows=$HOSTS/worker1/docker/volumes/shop_data/_data/rows
 
 start_dockerd manager1
@@ -64,6 +65,9 @@ for node in manager1 worker1; do soon is "$node $node" on $node within shop_agen
 soon is '' real worker1 docker ps -aqf label=com.docker.swarm.service.name
 ls "$HOSTS"/worker1/docker/volumes/*/_data/anonymous
 
+# The notes of the move are all that is left of the specs.
+damage remove manager1 from-docker
+damage cut worker1 from-docker
 shoal stack rm --back-to-docker shop
 soon has docker their_task tail -1 /data/rows
 has 'node.id!=' swarm service inspect shop_db
@@ -73,5 +77,6 @@ no_match shoal "$their_rows"
 is :4789 mesh_port
 host restart worker1
 soon is :4790 mesh_port
+damage flip worker1 docker-root
 host reboot worker1
 soon is :4790 mesh_port
