@@ -7,7 +7,7 @@ mod ci {
     use super::*;
 
     #[test]
-    fn root_a_compose_project_moves_in_after_a_failure_and_a_kill_and_loses_no_row() {
+    fn root_a_compose_project_moves_in_after_a_failure_and_kills_and_loses_no_row() {
         with_cluster(1, 1, async |test| tell(test, "volumes/from_docker/compose", &[]).await);
     }
 

@@ -1,11 +1,12 @@
 # shellcheck shell=bash
-# A project of Compose runs on worker1. Its move fails once, is killed once, and then works.
+# A project of Compose runs on worker1. Its move fails once, is killed at each step, and then works.
 . "${0%/*}/../../harness/story.sh"
 . "${0%/*}/../../harness/dockerd.sh"
 
 theirs() { real worker1 docker "$@"; }
 their_db() { theirs inspect -f '{{.State.Running}} {{.HostConfig.RestartPolicy.Name}}' shop-db-1; }
 ours() { shoal svc exec shop_db "$@"; }
+kill_at() { timeout 90 python3 "${0%/*}/kill_at.py" "$@" 8>&- 9<&-; }
 # Begins a move, and returns while Docker's database is ending.
 begin_move() {
     theirs exec shop-db-1 touch /hold
@@ -69,10 +70,12 @@ is 'true always' their_db
 is '' shoal volume ls --cluster -q
 shoal network create -d overlay edge
 
+for step in /shop/image '"save"' '"stop"'; do kill_at "$step" deploy --from-docker; done
 begin_move
 kill -KILL $!
 let_end
-has 'stack rm --back-to-docker shop' shoal deploy --from-docker
+for step in /assign-path /adopt '"hand_over"' '"Plan":false'; do kill_at "$step" deploy --from-docker; done
+shoal deploy --from-docker
 is 'false no' their_db
 soon has shoal ours cat /data/rows
 stored=$(one_line "$(theirs logs shop-db-1)")
@@ -86,6 +89,7 @@ ours touch /data/newer
 has 'has moved in already' shoal deploy --from-docker
 shoal stack rm shop
 has 'keeps the data that it has in Shoal' shoal deploy --from-docker
+got_has 'stack rm --back-to-docker shop'
 theirs rm shop-web-1
 refused 'was removed in Docker' shoal stack rm --back-to-docker shop
 ours test -e /data/newer

@@ -7,6 +7,7 @@ swarm() { real manager1 docker "$@"; }
 their_task() { real worker1 docker exec "$(real worker1 containers shop_db)" "$@"; }
 mesh_port() { nsenter --net="$NETNS/worker1" ss -Huln | grep -o ':47[89][90]\b' | sort -u; }
 damage() { has "$3" python3 "${0%/*}/../../daemon/damaged_files.py" "$1" "$HOSTS/$2/data" "$3"; }
+kill_at() { timeout 90 python3 "${0%/*}/kill_at.py" "$@" 8>&- 9<&-; }
 their_rows=$HOSTS/worker1/docker/volumes/shop_data/_data/rows
 
 start_dockerd manager1
@@ -54,6 +55,7 @@ refused 'has no named volume' shoal stack deploy --from-docker -c compose.yaml s
 sed -i 's|/cache|cache:/cache|; s|state: {}|&, cache: {}|' compose.yaml
 # No task of the Swarm has these two.
 sed -i 's|\[password|&, spare|; s|\[rows|&, motd|; s|^secrets: {|&spare: {external: true}, |; s|^configs: {|&motd: {external: true}, |' compose.yaml
+for step in /secrets/create '"save"' '"stop"' '"hand_over"'; do kill_at "$step" stack deploy --from-docker -c compose.yaml shop; done
 shoal stack deploy --from-docker -c compose.yaml shop
 is unusedunread shoal svc exec shop_db cat /run/secrets/spare /motd
 lacks reader swarm image ls
@@ -68,6 +70,7 @@ ls "$HOSTS"/worker1/docker/volumes/*/_data/anonymous
 # The notes of the move are all that is left of the specs.
 damage remove manager1 from-docker
 damage cut worker1 from-docker
+kill_at '"resume"' stack rm --back-to-docker shop
 shoal stack rm --back-to-docker shop
 soon has docker their_task tail -1 /data/rows
 has 'node.id!=' swarm service inspect shop_db
