@@ -217,7 +217,7 @@ impl User {
     /// Restores the last backup, and asks for the one that the next restore takes.
     async fn restore(&mut self, volume: &Volume) {
         let id = self.new_id();
-        self.api.insist(BackUpVolume { volume_id: volume.id, id }).await;
+        self.api.insist(BackUpVolume { volume_id: volume.id, id, applies_to_earlier: false }).await;
         let Some(backup) = &volume.status.backups.last_success else { return };
         let choice = BackupChoice {
             volume: volume.name.clone(),

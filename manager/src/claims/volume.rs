@@ -9,7 +9,7 @@ use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::found::{FOUND_MAX, FoundData};
 use shoal_model::volume::ledger::{Inventory, NOTED_MAX};
 use shoal_model::volume::rehearsal::RehearsalOutcome;
-use shoal_model::volume::status::{MadeBackup, Shortage, StandbyCopy};
+use shoal_model::volume::status::{MadeBackup, Serial, Shortage, StandbyCopy};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, level};
 use shoal_store::State;
 use std::collections::BTreeMap;
@@ -54,6 +54,8 @@ pub(crate) struct CheckedReport {
     pub(crate) is_copy_damaged: bool,
     pub(crate) image_problem: Option<String>,
     pub(crate) newer_copy: Option<NodeId>,
+    /// The last transfer that a holder which was put back knows of.
+    pub(crate) sent: Option<Serial>,
 }
 
 /// The latest reports of one node.
@@ -111,7 +113,7 @@ fn checked_report(
         copy_epoch: _,
         missing_bind,
         is_copy_damaged,
-        copy_serial: _,
+        copy_serial,
         newer_copy,
         images: _,
         image_problem,
@@ -146,6 +148,7 @@ fn checked_report(
         missing_bind: missing_bind.filter(|path| status.binds.contains(path)),
         is_copy_damaged,
         image_problem: image_problem.as_deref().map(text),
+        sent: copy_serial.filter(|_| volume.node_id == sender),
         newer_copy: newer_copy.filter(|id| status.copies.iter().any(|copy| copy.node_id == *id)),
     }
 }
@@ -253,9 +256,11 @@ fn made(reported: MadeBackup) -> MadeBackup {
         split,
         lacks_earlier,
         inventory,
+        is_append_only,
     } = reported;
     MadeBackup {
         lacks_earlier,
+        is_append_only,
         snapshot: printable_bytes(&snapshot, NAME_BYTES_MAX),
         size_bytes: size_bytes.min(BYTES_MAX),
         added_bytes: added_bytes.min(BYTES_MAX),

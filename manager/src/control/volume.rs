@@ -50,7 +50,10 @@ impl Handler for UpdateVolume {
 
 impl Handler for BackUpVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let decide = |state: &State| Ok((backup(state, &self, call.context.clock.now())?, ()));
+        let is_by_deployer = call.context.gate.is_some();
+        let decide = |state: &State| {
+            Ok((backup(state, &self, is_by_deployer, call.context.clock.now())?, ()))
+        };
         call.context.propose_decided(call.state, decide).await
     }
 }

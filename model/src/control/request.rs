@@ -384,6 +384,9 @@ requests! {
         volume_id: VolumeId,
         /// The caller chooses the id, so that a repeated request makes one backup.
         id: OperationId,
+        /// The present retention alone decides which of the earlier backups stay. Only for admins.
+        #[serde(default, with = "crate::codec::Setting::<10, 343>")]
+        applies_to_earlier: bool,
     } -> ();
     /// Make a volume from a backup. If the restore fails, the volume stays closed and shows the
     /// error until it is removed or the request is made again.

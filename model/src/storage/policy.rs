@@ -1,5 +1,6 @@
 //! What the user asks for a volume: backups, standby copies and failover.
 
+use crate::Timestamp;
 use crate::codec::Setting;
 use crate::schedule::Schedule;
 use serde::{Deserialize, Serialize};
@@ -240,6 +241,22 @@ impl Retention {
     /// Whether no backup is ever removed.
     pub fn keeps_all(self) -> bool {
         self == Self { all_for: self.all_for, ..Self::default() }
+    }
+}
+
+/// The settings that together say for how long a backup stays.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionTerms {
+    pub keep: Retention,
+    pub schedule: Option<Schedule>,
+    /// `None`: the volume has them now.
+    pub ended_at: Option<Timestamp>,
+}
+
+impl RetentionTerms {
+    /// Those of a policy that is in force.
+    pub fn of(policy: &BackupPolicy) -> Self {
+        Self { keep: policy.keep, schedule: policy.schedule.clone(), ended_at: None }
     }
 }
 

@@ -4,7 +4,7 @@ use super::checks::{CheckVerdict, Checks};
 use super::found::{Doubt, LocalData};
 use super::history::{BackupHistory, KnownBackup};
 use super::ledger::{Inventory, Ledger};
-use super::policy::Repository;
+use super::policy::{Repository, RetentionTerms};
 use super::rehearsal::Rehearsals;
 use crate::codec::{Added, Setting};
 use crate::error::ReportedError;
@@ -91,6 +91,10 @@ pub struct VolumeStatus {
     /// The standbys that can't read all of their copy.
     #[serde(default, with = "Added::<9, 937>")]
     pub damaged_copies: Vec<NodeId>,
+    /// The settings under which earlier backups were made, and which still keep them. The oldest
+    /// are first.
+    #[serde(default, with = "Added::<10, 340>")]
+    pub earlier_terms: Vec<RetentionTerms>,
     /// For a volume with copies: the images of its tasks, which the standbys fetch in advance.
     #[serde(default, with = "Added::<10, 298>")]
     pub images: Vec<String>,
@@ -208,6 +212,17 @@ pub struct Backups {
     /// `None` until a backup or a check has ended at feature level 10.
     #[serde(default, with = "Added::<10, 310>")]
     pub ledger: Option<Box<Ledger>>,
+    /// The last backup of a volume that an admin has asked for.
+    #[serde(default, with = "Added::<10, 341>")]
+    pub asked_by_admin: Option<AdminsBackup>,
+}
+
+/// A backup that an admin has asked for. Unlike a deployer's, it may push an older one out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdminsBackup {
+    pub id: OperationId,
+    /// The present retention alone decides which of the earlier backups stay.
+    pub applies_to_earlier: bool,
 }
 
 /// What came before the backups that are too small.
@@ -259,6 +274,11 @@ impl Backups {
         let is_too_small =
             size_bytes_min.map_or(size_bytes == 0 || has_collapsed, |min| size_bytes < min);
         is_too_small.then_some(before)
+    }
+
+    /// The backup that is wanted, if an admin has asked for it.
+    pub fn wanted_by_admin(&self) -> Option<AdminsBackup> {
+        self.asked_by_admin.filter(|asked| self.wanted == Some(asked.id))
     }
 
     /// The last attempt, if it has failed by itself and not by the user's wish.
@@ -360,6 +380,9 @@ pub struct MadeBackup {
     /// How the repository compares with the ledger. The leader moves this there.
     #[serde(default, with = "Added::<10, 311>")]
     pub inventory: Option<Box<Inventory>>,
+    /// The repository has refused to delete a file, so old backups stay in it.
+    #[serde(default, with = "Added::<10, 342>")]
+    pub is_append_only: bool,
 }
 
 impl From<&BackupRecord> for KnownBackup {

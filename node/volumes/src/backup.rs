@@ -3,6 +3,7 @@
 use crate::capture::{self, Capture};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
+use crate::promise::{ADMIN, ASKED_BY};
 use crate::restic::{Content, Restic};
 use crate::retention::{INSTANT, WITH};
 use crate::review::{self, BACKUP, Expected, Review};
@@ -75,6 +76,7 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
     tags.extend(others.iter().map(|other| format!("{WITH}={}", other.name)));
     tags.extend(is_instant.then(|| format!("{INSTANT}={id}")));
     tags.extend(review.caveat_tag());
+    tags.extend(volume.status.backups.wanted_by_admin().map(|_| format!("{ASKED_BY}={ADMIN}")));
     let (mut made, after) = if is_frozen {
         tokio::join!(upload(&restic, capture, &tags, at), commands.end())
     } else {

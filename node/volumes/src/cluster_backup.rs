@@ -5,6 +5,7 @@
 //! needs no room on a manager's disk, and leaves nothing there that autolock would have to seal.
 
 use crate::error::{Result, VolumeError};
+use crate::promise::Promises;
 use crate::restic::{Content, Restic, Snapshot};
 use crate::retention::{self, Series};
 use crate::review::{self, BACKUP, Expected, Review, caveat};
@@ -115,6 +116,7 @@ pub fn write<'a>(
             restic: &restic,
             review: &review,
             keep: policy.keep,
+            promises: Promises::default(),
             earlier: &cluster.backups,
             spared: vec![made.snapshot.clone()],
             is_live: false,

@@ -52,6 +52,7 @@ mod jobs;
 mod moving;
 pub mod orders;
 mod pipe;
+mod promise;
 mod rehearsal;
 mod restic;
 mod restore;

@@ -5,6 +5,7 @@
 //! push good backups out.
 
 use crate::counts::{CLOCK_ERROR_MAX, counted, day};
+use crate::promise::{ADMIN, ASKED_BY, Made, Promises};
 use crate::restic::{Restic, Snapshot};
 use crate::review::{Obstacle, Review};
 use shoal_model::Timestamp;
@@ -26,6 +27,7 @@ pub(crate) struct Series<'a> {
     pub(crate) restic: &'a Restic,
     pub(crate) review: &'a Review,
     pub(crate) keep: Retention,
+    pub(crate) promises: Promises,
     /// What was known before the newest backup.
     pub(crate) earlier: &'a Backups,
     /// The ids of snapshots that stay in any case, or their starts.
@@ -49,6 +51,7 @@ struct History<'a> {
     entries: Vec<Entry>,
     keep: Retention,
     spared: &'a [String],
+    promises: &'a Promises,
     is_live: bool,
 }
 
@@ -57,6 +60,7 @@ struct Entry {
     at: Timestamp,
     /// The instant that it shares with other volumes.
     instant: Option<String>,
+    is_by_admin: bool,
 }
 
 /// Decides for each series of a group. `leader_time` is a recent time by another clock than this
@@ -116,11 +120,18 @@ impl Series<'_> {
     fn history(&self) -> History<'_> {
         let entry = |snapshot: &Snapshot| Entry {
             instant: snapshot.tag(WITH).and(snapshot.tag(INSTANT)),
+            is_by_admin: snapshot.tag(ASKED_BY).is_some_and(|who| who == ADMIN),
             at: snapshot.at,
             id: snapshot.id.clone(),
         };
         let entries = self.review.own().map(entry).collect();
-        History { entries, keep: self.keep, spared: &self.spared, is_live: self.is_live }
+        History {
+            entries,
+            keep: self.keep,
+            spared: &self.spared,
+            promises: &self.promises,
+            is_live: self.is_live,
+        }
     }
 
     /// Pruning reads all trees and locks all writers out, so it is done once a day, and again after
@@ -129,6 +140,24 @@ impl Series<'_> {
         let Some(last) = &self.earlier.last_success else { return false };
         let had_trouble = last.made.warning.is_some() && self.earlier.shrinkage.is_none();
         !self.keep.keeps_all() && (day(last.at) != day(now) || had_trouble)
+    }
+}
+
+impl History<'_> {
+    /// The entries whose time has not come. They were made at the same time as those of the `group`
+    /// that took them along.
+    fn promised(&self, group: &[Self], now: Timestamp, recently: Timestamp) -> Vec<&Entry> {
+        let real = self.entries.iter().filter(|entry| !entry.is_from_future(now));
+        let made: Vec<_> =
+            real.map(|entry| Made { at: entry.at, is_by_admin: entry.is_by_admin }).collect();
+        let is_held = |entry: &&Entry| {
+            let mut along = group.iter().filter(|other| {
+                other.entries.binary_search_by_key(&entry.at, |theirs| theirs.at).is_ok()
+            });
+            let schedule = along.find_map(|other| other.promises.schedule_at(entry.at));
+            self.promises.hold(entry.at, &made, schedule, recently)
+        };
+        self.entries.iter().filter(is_held).collect()
     }
 }
 
@@ -173,6 +202,7 @@ fn unkept(
         kept.extend(counted(&Vec::from_iter(real.clone()), *keep, |entry| entry.at));
         kept.extend(counted(&Vec::from_iter(real.filter(is_whole)), *keep, |entry| entry.at));
     }
+    kept.extend(group.iter().flat_map(|history| history.promised(group, now, recently)));
     let kept_ids: BTreeSet<_> = kept.iter().map(|entry| &entry.id).collect();
     let kept_instants: BTreeSet<_> =
         kept.iter().filter_map(|entry| entry.instant.as_ref()).collect();
@@ -214,6 +244,7 @@ mod tests {
                 words.split(' ').filter(|word| word.ends_with('!')).map(|word| id(volume, word)),
             );
         }
+        let promises = &Promises::default();
         let mut histories = Vec::new();
         for (volume, (keep, words)) in group.iter().enumerate() {
             let entry = |word: &str| {
@@ -223,10 +254,17 @@ mod tests {
                     id: id(volume, word),
                     at,
                     instant: word.contains('*').then(|| minutes.to_string()),
+                    is_by_admin: false,
                 }
             };
             let entries = words.split(' ').map(entry).collect();
-            histories.push(History { entries, keep: *keep, spared: &spared, is_live: false });
+            histories.push(History {
+                entries,
+                keep: *keep,
+                spared: &spared,
+                promises,
+                is_live: false,
+            });
         }
         let words = |ids: Vec<String>| Vec::from_iter(ids.iter().map(|id| &id[2..])).join(" ");
         unkept(&histories, is_whole_group, now, now).into_iter().map(words).collect()

@@ -8,6 +8,7 @@
 use crate::capture::{self, Capture};
 use crate::commands::{Commands, Turn};
 use crate::error::{Result, VolumeError};
+use crate::promise::Promises;
 use crate::restic::Restic;
 use crate::retention::{self, Series};
 use crate::review::Review;
@@ -269,6 +270,7 @@ async fn remove_old(ended: Vec<(Member, Upload)>, is_whole_group: bool) {
             restic,
             review,
             keep: policy.keep,
+            promises: Promises::of(volume),
             earlier,
             spared: newest.map(|made| made.snapshot).into_iter().chain(good).collect(),
             is_live: policy.pause_max.is_zero(),

@@ -171,6 +171,9 @@ pub(crate) struct BackupArgs {
     /// like the others
     #[arg(long, conflicts_with = "off")]
     pub(crate) accept: bool,
+    /// Remove all backups that the --keep settings don't keep, whatever applied when they were made
+    #[arg(long, conflicts_with_all = ["off", "check"])]
+    pub(crate) apply_to_earlier: bool,
     #[command(flatten)]
     pub(crate) target: VolumeArg,
 }

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::commands::volume::new_id;
 use crate::commands::{print, short_id};
 use crate::error::{CliError, Result};
-use crate::render::volumes::{size, verdict};
+use crate::render::volumes::{APPEND_ONLY, size, verdict};
 use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::v1::cluster_backup::{
     ACCEPT, BACK_UP, CHECK, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF,
@@ -68,6 +68,9 @@ pub(super) async fn back_up(
     .await?;
     if let Some(made) = now.last_backup.filter(|backup| backup.id == request.id) {
         made.warning.iter().for_each(|text| eprintln!("WARNING: {text}"));
+        if made.append_only {
+            eprintln!("Note: {APPEND_ONLY}");
+        }
         let snapshot = short_id(&made.snapshot);
         let all = size(made.size_bytes);
         let new = size(made.added_bytes);

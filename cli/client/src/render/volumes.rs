@@ -12,6 +12,9 @@ use shoal_wire::v1::volume::{
 };
 use shoal_wire::v1::word;
 
+/// Explains why a retention has no effect.
+pub(crate) const APPEND_ONLY: &str = "the repository forbids deleting, so old backups stay in it";
+
 pub(crate) const COLUMNS: &[Column] = &[
     ("VOLUME NAME", "Name"),
     ("NODE", "Node"),

@@ -59,7 +59,7 @@ pub const ACKNOWLEDGE: Endpoint = Endpoint::new(
     "/volumes/{name}/acknowledge",
     "Says that somebody has seen the volume's last failover, which ends its condition.",
 );
-pub const BACK_UP: Endpoint<(), (), NewBackup> = Endpoint::new(
+pub const BACK_UP: Endpoint<(), BackUpQuery, NewBackup> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/backups",
     "Begins a backup of a volume, and of those that its tasks write with it. The volumes show how it ends.",
@@ -256,6 +256,8 @@ objects! {
         /// Why it is not of one instant with the backups of the other volumes of its tasks,
         /// although their settings allow that.
         split: Option<String>,
+        /// The repository has refused to delete a file, so old backups stay in it.
+        append_only: bool,
     }
 
     /// The checks of a repository.
@@ -474,4 +476,13 @@ pub struct BackupsQuery {
     /// The node that reads the repository. Without it, the nodes that back up to it are tried, and
     /// then managers.
     pub node: Option<String>,
+}
+
+/// The query of [`BACK_UP`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BackUpQuery {
+    /// The present retention alone decides which of the earlier backups stay, whatever applied when
+    /// they were made. Only for admins.
+    pub apply_to_earlier: Option<bool>,
 }

@@ -86,7 +86,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         Is::RemoveVolume(request) => volumes::remove(sight, request.id),
         Is::CancelVolumeOperation(request) => volumes::open(sight, request.0).map(drop),
         Is::AcknowledgeFailover(request) => volumes::open(sight, request.0).map(drop),
-        Is::BackUpVolume(request) => volumes::open(sight, request.volume_id).map(drop),
+        Is::BackUpVolume(request) => volumes::back_up(sight, request),
         Is::CheckRepository(request) => volumes::open(sight, request.volume_id).map(drop),
         Is::RehearseVolume(request) => volumes::open(sight, request.volume_id).map(drop),
         Is::UpdateVolume(request) => volumes::set_policy(sight, request.id, &request.policy),

@@ -7,7 +7,7 @@ use super::sight::{Sight, needs_admin};
 use crate::Failure;
 use crate::preview::{may_name, outsiders};
 use shoal_model::access::Role;
-use shoal_model::control::request::{ReplaceVolumeData, RestoreVolumes};
+use shoal_model::control::request::{BackUpVolume, ReplaceVolumeData, RestoreVolumes};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::volume::restore::{Goal, NamedVolume};
 use shoal_model::volume::status::BackupChoice;
@@ -57,6 +57,14 @@ pub(super) fn set_policy(
     let mut changed = policy.clone();
     changed.backup.take_if(|_| policy.backup == volume.policy.backup);
     sight.check(stack, |check| check.volume_policy(&volume.name, &changed))
+}
+
+pub(super) fn back_up(sight: Sight<'_>, request: &BackUpVolume) -> Result<(), Failure> {
+    open(sight, request.volume_id)?;
+    if request.applies_to_earlier {
+        return Err(needs_admin("`--apply-to-earlier` removes backups before their time"));
+    }
+    Ok(())
 }
 
 pub(super) fn replace(sight: Sight<'_>, request: &ReplaceVolumeData) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use crate::volumes::changes::{
     update, want_backup,
 };
 use crate::volumes::placement::check_layout;
-use crate::volumes::writers;
+use crate::volumes::{terms, writers};
 use crate::{Failure, preview, validate};
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{
@@ -15,6 +15,7 @@ use shoal_model::error::ReportedError;
 use shoal_model::sentence;
 use shoal_model::sentence::Sentence;
 use shoal_model::volume::credentials::Credentials;
+use shoal_model::volume::status::AdminsBackup;
 use shoal_model::volume::{Layout, Protection, Step};
 use shoal_model::{Timestamp, Volume, VolumeId};
 use shoal_store::State;
@@ -93,6 +94,9 @@ pub fn policy_change(
     let mut policy = policy.clone();
     keep_snapshots(state, stored, &mut policy);
     set_policy(&mut volume, policy, is_by_deployer, now);
+    if !is_by_deployer {
+        terms::amend(stored, &mut volume);
+    }
     // The target of an operation has staged the data in the layout and the size of the old policy.
     let shape = |volume: &Volume| {
         (volume.policy.copies.is_some(), volume.wanted_layout(), volume.policy.image_size_bytes())
@@ -132,6 +136,7 @@ pub fn volume_to_change<'a>(
 pub fn backup(
     state: &State,
     request: &BackUpVolume,
+    is_by_deployer: bool,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
     let volume = local_volume(state, request.volume_id)?;
@@ -154,6 +159,12 @@ pub fn backup(
     let wanted = members.cloned().map(|mut member| {
         want_backup(&mut member.status.backups, request.id, now);
         member.status.backups.handled_until = now;
+        let BackUpVolume { id, applies_to_earlier, .. } = *request;
+        member.status.backups.asked_by_admin =
+            (!is_by_deployer).then_some(AdminsBackup { id, applies_to_earlier });
+        if applies_to_earlier {
+            member.status.earlier_terms.clear();
+        }
         update(member)
     });
     Ok(wanted.collect())

@@ -151,6 +151,7 @@ pub fn backup_as_of(state: &State, volume: &Volume) -> Option<Timestamp> {
 pub fn set_policy(volume: &mut Volume, policy: VolumePolicy, is_by_deployer: bool, now: Timestamp) {
     volume.status.has_deployers_commands =
         super::commands::has_deployers(volume, &policy, is_by_deployer);
+    super::terms::remember(volume, &policy, now);
     let old = std::mem::replace(&mut volume.policy, policy);
     let new = &volume.policy;
     let status = &mut volume.status;

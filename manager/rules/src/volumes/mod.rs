@@ -46,6 +46,7 @@ pub mod schedule;
 pub mod stamps;
 pub mod standby_images;
 pub mod stranded;
+pub(crate) mod terms;
 #[cfg(test)]
 mod tests;
 pub mod writers;

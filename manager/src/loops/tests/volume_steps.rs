@@ -124,22 +124,15 @@ pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreA
             change_policy(world, name, |it| it.backup = Some(backup_policy(seconds)))
         }
         ["backup", name] => {
-            volume::backup(state, &BackUpVolume { volume_id: find(world, name).id, id }, now)
+            let volume_id = find(world, name).id;
+            volume::backup(
+                state,
+                &BackUpVolume { volume_id, id, applies_to_earlier: false },
+                false,
+                now,
+            )
         }
-        ["secret"] => {
-            let kind = SecretKind::Secret;
-            let name = "backup".to_owned();
-            let labels = Labels::new();
-            let spec = Box::new(SecretSpec {
-                kind,
-                name,
-                labels,
-                templated: false,
-                on_change: OnChange::Restart,
-            });
-            let data = Redacted(b"RESTIC_PASSWORD=x".to_vec());
-            secret::creation(state, &CreateSecret { id: SecretId::from_bits(bits), spec, data })
-        }
+        ["secret"] => secret::creation(state, &backup_secret(SecretId::from_bits(bits))),
         ["restore-new", name, node] => {
             let volume_id = VolumeId::from_bits(bits);
             let name = (*name).to_owned();
@@ -156,6 +149,16 @@ pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreA
         }
         _ => return None,
     })
+}
+
+fn backup_secret(id: SecretId) -> CreateSecret {
+    let kind = SecretKind::Secret;
+    let name = "backup".to_owned();
+    let labels = Labels::new();
+    let spec =
+        Box::new(SecretSpec { kind, name, labels, templated: false, on_change: OnChange::Restart });
+    let data = Redacted(b"RESTIC_PASSWORD=x".to_vec());
+    CreateSecret { id, spec, data }
 }
 
 /// The volume `NAME` or `NAME@NODE`.

@@ -211,6 +211,7 @@ pub(crate) fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {
         added_bytes: record.made.added_bytes,
         pause_ms: millis(record.made.pause),
         warning: record.made.warning.clone(),
+        append_only: record.made.is_append_only,
         split: record.made.split.clone(),
     }
 }

@@ -7,11 +7,11 @@ use crate::args::volume::{BackupArgs, BackupFlags};
 use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::render::volumes::{size, snapshot_id, span, verdict};
+use crate::render::volumes::{APPEND_ONLY, size, snapshot_id, span, verdict};
 use crate::wait::retry;
 use shoal_wire::docker::volume_policy::VolumePolicy;
 use shoal_wire::v1::volume::{
-    ACCEPT, BACK_UP, CHECK, FinishedBackup, HolderState, NewBackup, Volume,
+    ACCEPT, BACK_UP, BackUpQuery, CHECK, FinishedBackup, HolderState, NewBackup, Volume,
 };
 
 pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
@@ -42,7 +42,7 @@ pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
     if args.check {
         return interruptible(check(client, &before, args.target.detach), &hint).await;
     }
-    interruptible(make(client, &before, args.target.detach), &hint).await
+    interruptible(make(client, &before, args), &hint).await
 }
 
 fn set(policy: &mut VolumePolicy, flags: &BackupFlags, name: &str) -> Result<()> {
@@ -93,7 +93,8 @@ async fn check(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
     .await
 }
 
-async fn make(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
+async fn make(client: &Client, volume: &Volume, args: &BackupArgs) -> Result<()> {
+    let detach = args.target.detach;
     // The request would replace a backup that is running, and that one may lack the latest writes.
     let now = watch(client, &volume.id, |now| {
         if now.running_backup.is_some() && !detach {
@@ -103,7 +104,9 @@ async fn make(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
     })
     .await?;
     let request = NewBackup { id: new_id()? };
-    retry(client, || client.v1(&BACK_UP, &[&volume.id]).body(&request).send()).await?;
+    let query = BackUpQuery { apply_to_earlier: args.apply_to_earlier.then_some(true) };
+    retry(client, || client.v1(&BACK_UP, &[&volume.id]).query(&query).body(&request).send())
+        .await?;
     let along = taken_along(client, &now, &request.id).await?;
     if detach {
         return Ok(());
@@ -171,6 +174,9 @@ fn report(volume: &Volume, made: &FinishedBackup) -> Result<()> {
         eprintln!(
             "WARNING: volume `{name}`: the backup is not of one instant with the other volumes of its task: {why}"
         );
+    }
+    if made.append_only {
+        eprintln!("{name}: {APPEND_ONLY}");
     }
     let pause = match made.pause_ms {
         0 => "No task was paused".to_owned(),

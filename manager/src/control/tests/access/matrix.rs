@@ -232,7 +232,7 @@ fn volume_writes(stack: Stack) -> Vec<ControlRequest> {
         ask::RemoveVolume { id: volume_id }.into(),
         ask::CancelVolumeOperation(volume_id).into(),
         ask::AcknowledgeFailover(volume_id).into(),
-        ask::BackUpVolume { volume_id, id }.into(),
+        ask::BackUpVolume { volume_id, id, applies_to_earlier: false }.into(),
         ask::CheckRepository { volume_id, id }.into(),
         ask::RehearseVolume { volume_id, id }.into(),
         ask::UpdateVolume { id: volume_id, before: policy(), policy: Box::default() }.into(),

@@ -173,9 +173,11 @@ async fn check(api: Api, call: V1<(), wire::NewBackup>) -> ApiResult<()> {
     ask(&api, CheckRepository { volume_id, id: operation_id(&call.body.id)? }).await
 }
 
-async fn back_up(api: Api, call: V1<(), wire::NewBackup>) -> ApiResult<()> {
+async fn back_up(api: Api, call: V1<wire::BackUpQuery, wire::NewBackup>) -> ApiResult<()> {
     let volume_id = find(&api, &call.name).await?.id;
-    ask(&api, BackUpVolume { volume_id, id: operation_id(&call.body.id)? }).await
+    let applies_to_earlier = call.query.apply_to_earlier.unwrap_or(false);
+    ask(&api, BackUpVolume { volume_id, id: operation_id(&call.body.id)?, applies_to_earlier })
+        .await
 }
 
 async fn read_backup(

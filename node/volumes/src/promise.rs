@@ -1,0 +1,221 @@
+//! Keeps a backup for the time that applied when it was made, whatever a deployer does later. Pure.
+//!
+//! A retention counts backups, so a deployer could cut that time short in two ways: by lower
+//! counts, and by more backups. Against the first, a backup is also judged by the settings that its
+//! volume had earlier. Against the second, a later backup is counted only if the schedule of those
+//! settings called for one, or if an admin asked for it. Once settings have ended, the times of
+//! their schedule stand for the backups that they would have made.
+
+use shoal_model::schedule::Schedule;
+use shoal_model::volume::policy::{KEEP_ALL_FOR_DEFAULT, RetentionTerms};
+use shoal_model::{Timestamp, Volume};
+use std::time::Duration;
+
+/// The key and the value of the tag on a backup that an admin has asked for.
+pub(crate) const ASKED_BY: &str = "asked-by";
+pub(crate) const ADMIN: &str = "admin";
+
+/// Settings also cover the backups of this time after their end, because the leader's clock dates
+/// the one and a node's clock the other.
+const OVERLAP: Duration = Duration::from_secs(5 * 60);
+/// The most later backups that are looked at for one count. If they are not enough, a backup stays.
+const STEPS_MAX: usize = 100_000;
+const HOUR_SECONDS: i64 = 3_600;
+const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
+
+/// What the backups of one volume were promised. The default is nothing.
+#[derive(Default)]
+pub(crate) struct Promises {
+    /// The oldest first, and the present ones last.
+    terms: Vec<RetentionTerms>,
+    /// Older backups are those of an earlier volume with the same id, whose settings are unknown.
+    /// The request for a restore chooses the id of the volume that it creates.
+    created_at: Timestamp,
+}
+
+/// A backup in the repository.
+#[derive(Clone, Copy)]
+pub(crate) struct Made {
+    pub(crate) at: Timestamp,
+    pub(crate) is_by_admin: bool,
+}
+
+/// The backups that count against earlier ones under some terms.
+struct Successors<'a> {
+    /// The oldest first.
+    made: &'a [Made],
+    schedule: Option<&'a Schedule>,
+    ended_at: Option<Timestamp>,
+    now: Timestamp,
+}
+
+impl Promises {
+    /// Those that bind the backup which is wanted of the volume.
+    pub(crate) fn of(volume: &Volume) -> Self {
+        let request = volume.status.backups.wanted_by_admin();
+        // Only admins reach a volume outside of a stack.
+        if volume.stack().is_none() || request.is_some_and(|request| request.applies_to_earlier) {
+            return Self::default();
+        }
+        let mut terms = volume.status.earlier_terms.clone();
+        terms.extend(volume.policy.backup.as_ref().map(RetentionTerms::of));
+        Self { terms, created_at: volume.meta.created_at }
+    }
+
+    /// The schedule that the volume had at that time.
+    pub(crate) fn schedule_at(&self, at: Timestamp) -> Option<&Schedule> {
+        self.terms_since(at).next()?.schedule.as_ref()
+    }
+
+    /// Whether the backup from `at` must stay. `made` has all backups of the volume, the oldest
+    /// first. Without a schedule of its own, a volume is backed up on its `group_schedule`.
+    pub(crate) fn hold(
+        &self,
+        at: Timestamp,
+        made: &[Made],
+        group_schedule: Option<&Schedule>,
+        now: Timestamp,
+    ) -> bool {
+        let keeps = |terms: &RetentionTerms| {
+            let keep = terms.keep;
+            let schedule = terms.schedule.as_ref().or(group_schedule);
+            let later = Successors { made, schedule, ended_at: terms.ended_at, now };
+            let periods = [
+                (keep.hourly, "%F %H", HOUR_SECONDS),
+                (keep.daily, "%F", DAY_SECONDS),
+                (keep.weekly, "%G %V", DAY_SECONDS),
+                (keep.monthly, "%Y-%m", DAY_SECONDS),
+                (keep.yearly, "%Y", DAY_SECONDS),
+            ];
+            keep.keeps_all()
+                || now.since(at) < keep.all_for.unwrap_or(KEEP_ALL_FOR_DEFAULT)
+                || later.are_fewer_than(keep.last, at)
+                || periods.into_iter().any(|period| later.leave_in_period(period, at))
+        };
+        at < self.created_at || self.terms_since(at).any(keeps)
+    }
+
+    fn terms_since(&self, at: Timestamp) -> impl Iterator<Item = &RetentionTerms> {
+        let all = self.terms.iter();
+        all.filter(move |terms| terms.ended_at.is_none_or(|end| at <= end.plus(OVERLAP)))
+    }
+}
+
+impl Successors<'_> {
+    fn are_fewer_than(&self, count: u32, at: Timestamp) -> bool {
+        let later = std::iter::successors(self.after(at), |time| self.after(*time));
+        later.take(STEPS_MAX.min(count as usize)).count() < count as usize
+    }
+
+    /// Whether the backup from `at` is the last of its period, and fewer than `count` later periods
+    /// have one. The times of a period look alike in `pattern`, and it consists of whole steps.
+    fn leave_in_period(
+        &self,
+        (count, pattern, step_seconds): (u32, &'static str, i64),
+        at: Timestamp,
+    ) -> bool {
+        if count == 0 {
+            return false;
+        }
+        let first = self.after(at);
+        let mut period = at.format(pattern);
+        if first.is_some_and(|first| first.format(pattern) == period) {
+            return false;
+        }
+        let later = std::iter::successors(first, |time| {
+            let next_step = (time.seconds().div_euclid(step_seconds) + 1) * step_seconds;
+            self.after(Timestamp(Timestamp::from_seconds(next_step).0 - 1))
+        });
+        let mut new_periods = later.take(STEPS_MAX).filter(|time| {
+            let before = std::mem::replace(&mut period, time.format(pattern));
+            before != period
+        });
+        new_periods.nth(count as usize - 1).is_none()
+    }
+
+    /// The time of the first one after `time`.
+    fn after(&self, time: Timestamp) -> Option<Timestamp> {
+        let scheduled_after = |time| self.schedule?.next_after(time);
+        let due = scheduled_after(time);
+        let mut later = self.made[self.made.partition_point(|made| made.at <= time)..].iter();
+        let real = later.find(|made| made.is_by_admin || due.is_some_and(|due| due <= made.at));
+        let assumed = self.ended_at.and_then(|end| scheduled_after(end.max(time)));
+        real.map(|made| made.at).into_iter().chain(assumed.filter(|at| *at <= self.now)).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::schedule::Overlap;
+    use shoal_model::volume::Retention;
+    use shoal_model::zone::Zone;
+
+    fn hour(number: i64) -> Timestamp {
+        Timestamp::from_seconds(700 * DAY_SECONDS + number * HOUR_SECONDS)
+    }
+
+    fn last(last: u32) -> Retention {
+        Retention { last, all_for: Some(Duration::ZERO), ..Retention::default() }
+    }
+
+    fn terms(keep: Retention, times: &str, ended_at: Option<i64>) -> RetentionTerms {
+        let schedule =
+            Schedule { times: times.to_owned(), zone: Zone::named("UTC"), overlap: Overlap::Skip };
+        RetentionTerms { keep, schedule: Some(schedule), ended_at: ended_at.map(hour) }
+    }
+
+    /// Backups are the hours since midnight on a Thursday, and `!` marks an admin's. The last one
+    /// was just made. Returns those that must stay.
+    fn held(terms: &[RetentionTerms], backups: &str) -> String {
+        let read = |word: &str| Made {
+            at: hour(word.trim_end_matches('!').parse().unwrap()),
+            is_by_admin: word.ends_with('!'),
+        };
+        let made: Vec<_> = backups.split(' ').map(read).collect();
+        let promises = Promises { terms: terms.to_vec(), created_at: hour(0) };
+        let now = made.last().unwrap().at;
+        let held = backups.split(' ').filter(|word| promises.hold(read(word).at, &made, None, now));
+        Vec::from_iter(held).join(" ")
+    }
+
+    #[test]
+    fn a_shorter_retention_leaves_each_backup_its_time_and_no_more() {
+        let short = terms(last(1), "@hourly", None);
+        let daily = [terms(Retention { daily: 3, ..last(0) }, "@daily", Some(50)), short.clone()];
+        assert_eq!(held(&daily, "0 24 48 51 71"), "0 24 48 71");
+        assert_eq!(held(&daily, "0 24 48 72"), "24 48 72");
+        assert_eq!(held(&daily, "48 119"), "48 119");
+        assert_eq!(held(&daily, "48 120"), "120");
+        let weekly = [terms(Retention { weekly: 2, ..last(0) }, "@daily", Some(73)), short.clone()];
+        assert_eq!(held(&weekly, "48 72 263"), "72 263");
+        assert_eq!(held(&weekly, "72 264"), "264");
+        let a_day = terms(Retention { all_for: None, ..last(1) }, "@hourly", Some(2));
+        assert_eq!(held(&[a_day, short.clone()], "0 1 3 24"), "1 24");
+        assert_eq!(held(&[terms(last(0), "@daily", Some(1)), short], "0 2 9000"), "0 9000");
+    }
+
+    #[test]
+    fn a_flood_pushes_nothing_out_unless_it_is_an_admins() {
+        let two = [terms(last(2), "@daily", None)];
+        assert_eq!(held(&two, "0 24 25 26"), "0 24 25 26");
+        assert_eq!(held(&two, "0 24 25 26 48 72"), "48 72");
+        assert_eq!(held(&two, "0 24 25! 26!"), "25! 26!");
+        assert_eq!(held(&[terms(last(1), "@never", None)], "0! 900 901"), "0! 900 901");
+        let daily = [terms(Retention { daily: 2, ..last(0) }, "@daily", None)];
+        assert_eq!(held(&daily, "0 5 24"), "0 5 24");
+        let faster = [terms(last(2), "@daily", Some(24)), terms(last(2), "@hourly", None)];
+        assert_eq!(held(&faster, "0 24 25 26 27"), "0 24 26 27");
+    }
+
+    #[test]
+    fn scheduled_backups_are_held_no_longer_than_their_counts_keep_them() {
+        let usual = [terms(Retention { hourly: 2, daily: 2, ..last(0) }, "@hourly", None)];
+        assert_eq!(held(&usual, "23 46 47 48 49 50"), "47 49 50");
+    }
+
+    #[test]
+    fn a_new_volume_with_an_old_id_removes_nothing_of_the_old_one() {
+        assert_eq!(held(&[terms(last(1), "@hourly", None)], "-5 1 2"), "-5 2");
+    }
+}
