@@ -5,13 +5,13 @@
 //! password with one of those.
 
 use super::state::State;
-use shoal_model::Secret;
 use shoal_model::secret::SecretKind;
 use shoal_model::volume::credentials::{
     Credentials, InvalidCredentials, PASSWORD, SSH_KNOWN_HOSTS,
 };
 use shoal_model::volume::place::{PlaceError, RepositoryLocation, is_same_place};
 use shoal_model::volume::{DataSource, Repository};
+use shoal_model::{Secret, level};
 
 const WHY_APART: &str =
     "workers can open the backups of volumes, and those of the cluster hold its keys";
@@ -33,6 +33,8 @@ pub enum RepositoryError {
          `ssh-keyscan`, and then a private key"
     )]
     NoSshKey { secret: String },
+    #[error("not every node can use a `rest:` repository yet: upgrade all nodes first")]
+    RestTooEarly,
     #[error(
         "`{location}` can't hold both volumes and the cluster's state: {WHY_APART}: use another location"
     )]
@@ -67,6 +69,9 @@ impl State {
     pub fn credentials_of(&self, repository: &Repository) -> Result<Credentials, RepositoryError> {
         let place = RepositoryLocation::parse(&repository.location);
         let place = place.map_err(|why| RepositoryError::Location { why })?;
+        if place == RepositoryLocation::Rest && self.feature_level() < level::V0_3 {
+            return Err(RepositoryError::RestTooEarly);
+        }
         let credentials = self.credentials_in(&repository.secret)?;
         let secret = &repository.secret;
         let has_ssh =

@@ -8,16 +8,22 @@ use std::collections::BTreeMap;
 pub const PASSWORD: &str = "RESTIC_PASSWORD";
 /// The variable with a line of `known_hosts` for an SFTP server.
 pub const SSH_KNOWN_HOSTS: &str = "SSH_KNOWN_HOSTS";
+/// The variable with the user's name at a REST server.
+pub const REST_USERNAME: &str = "RESTIC_REST_USERNAME";
+/// The variable with that user's password.
+pub const REST_PASSWORD: &str = "RESTIC_REST_PASSWORD";
 
 /// The variables that a secret may set. Others, such as `RESTIC_PASSWORD_COMMAND`, would run
 /// programs on the node.
-pub const VARIABLES: [&str; 6] = [
+pub const VARIABLES: [&str; 8] = [
     PASSWORD,
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
     "AWS_SESSION_TOKEN",
     "AWS_DEFAULT_REGION",
     SSH_KNOWN_HOSTS,
+    REST_USERNAME,
+    REST_PASSWORD,
 ];
 
 /// The credentials of a repository.

@@ -1,4 +1,4 @@
-//! Where a repository is. Only these three kinds are taken: others, such as `rclone:`, would run
+//! Where a repository is. Only these four kinds are taken: others, such as `rclone:`, would run
 //! programs on a node.
 
 /// Maximum bytes of a repository's location.
@@ -10,6 +10,8 @@ pub enum RepositoryLocation<'a> {
     /// An absolute path on the node.
     Folder(&'a str),
     S3,
+    /// A server with restic's own protocol, such as rest-server.
+    Rest,
     Sftp {
         /// `USER@HOST` or `HOST`.
         login: &'a str,
@@ -28,9 +30,11 @@ pub enum PlaceError {
     KeysInLocation,
     #[error("expected `s3:HOST/BUCKET[/PATH]` or `s3:http://HOST:PORT/BUCKET[/PATH]`")]
     S3,
+    #[error("expected `rest:https://HOST[:PORT]/[PATH]`, with the login in the secret")]
+    Rest,
     #[error("expected `sftp:USER@HOST:/PATH` or `sftp://USER@HOST:PORT//PATH`")]
     Sftp,
-    #[error("expected `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path")]
+    #[error("expected `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, `rest:URL`, or an absolute path")]
     UnknownKind,
 }
 
@@ -53,6 +57,17 @@ impl<'a> RepositoryLocation<'a> {
                 Some((host, bucket)) if !host.is_empty() && !bucket.is_empty() => Ok(Self::S3),
                 _ => Err(PlaceError::S3),
             }
+        } else if let Some(url) = location.strip_prefix("rest:") {
+            let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"));
+            // restic quotes a URL that it can't parse, and by then the login is a part of it.
+            let is_plain = |rest: &str| {
+                let server = rest.split('/').next().unwrap_or(rest);
+                let port = server.rsplit_once(':').map(|(_, port)| port);
+                !server.is_empty()
+                    && port.is_none_or(|port| port.parse::<u16>().is_ok())
+                    && rest.chars().all(|c| c.is_ascii_alphanumeric() || "._-~:/".contains(c))
+            };
+            rest.is_some_and(is_plain).then_some(Self::Rest).ok_or(PlaceError::Rest)
         } else if let Some(rest) = location.strip_prefix("sftp:") {
             Self::sftp(rest).ok_or(PlaceError::Sftp)
         } else {
@@ -84,7 +99,8 @@ impl<'a> RepositoryLocation<'a> {
 /// Whether two locations name one repository, as far as their texts tell.
 pub fn is_same_place(one: &str, other: &str) -> bool {
     let parts = |location| {
-        let rest = str::strip_prefix(location, "s3:").map_or(location, without_scheme);
+        let url = ["s3:", "rest:"].iter().find_map(|kind| str::strip_prefix(location, kind));
+        let rest = url.map_or(location, without_scheme);
         rest.split('/').filter(|part| !matches!(*part, "" | "."))
     };
     parts(one).eq(parts(other))
@@ -99,7 +115,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_kinds_of_place_are_read() {
+    fn four_kinds_of_place_are_read() {
+        assert_eq!(RepositoryLocation::parse("rest:http://box:80/b"), Ok(RepositoryLocation::Rest));
         let sftp = |login, port| Ok(RepositoryLocation::Sftp { login, port });
         assert_eq!(RepositoryLocation::parse("/mnt/b"), Ok(RepositoryLocation::Folder("/mnt/b")));
         assert_eq!(
@@ -123,6 +140,9 @@ mod tests {
             "sftp://me:pass@box//b",
             "s3:https://key:secret@host/b",
             "s3:host",
+            "rest:https://me:pass@box/b",
+            "rest:http+unix:///run/socket:/b",
+            "rest:https://box:port/b",
             "b",
             "/a/../b",
             "//.",

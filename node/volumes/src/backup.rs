@@ -87,6 +87,7 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
     }
     let removal = receipt.hand_in(made.as_ref().ok().cloned(), review).await;
     let mut made = MadeBackup { split, lacks_earlier: begun.is_some(), ..made? };
+    made.is_append_only = restic.is_append_only();
     for warning in begun.into_iter().chain(after.err().map(|err| chain(&err))).chain(removal) {
         made.warn(&warning);
     }

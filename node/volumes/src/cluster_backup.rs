@@ -125,6 +125,7 @@ pub fn write<'a>(
         for removal in retention::choose(&[series], true, at) {
             warnings.extend(removal.carry_out(&restic).await);
         }
+        made.is_append_only = restic.is_append_only();
         warnings.iter().for_each(|text| made.warn(text));
         Ok(made)
     })

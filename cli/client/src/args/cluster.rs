@@ -333,8 +333,8 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct StateBackupFlags {
-    /// A repository of restic that no volume uses: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, or a path
-    /// on the leader
+    /// A repository of restic that no volume uses: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, rest:URL,
+    /// or a path on the leader
     #[arg(long, value_name = "URL")]
     pub(crate) to: Option<String>,
     /// The secret with RESTIC_PASSWORD=… and the other credentials (default: cluster-backup)

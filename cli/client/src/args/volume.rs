@@ -180,7 +180,8 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupFlags {
-    /// A repository of restic: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, or a path on the volume's node
+    /// A repository of restic: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, rest:URL, or a path on the
+    /// volume's node
     #[arg(long, value_name = "URL")]
     pub(crate) to: Option<String>,
     /// The secret with RESTIC_PASSWORD=… and the other credentials (default: backup)

@@ -78,8 +78,8 @@ objects! {
     /// Where, when and how a volume is backed up. Without any `Keep…`, no backup is ever removed.
     #[derive(schemars::JsonSchema)]
     pub struct BackupPolicy {
-        /// A repository of restic: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on
-        /// the node.
+        /// A repository of restic: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, `rest:URL`, or an
+        /// absolute path on the node.
         to: String,
     } omitempty {
         /// The name of the secret with the repository's credentials. The default is `backup`.

@@ -65,8 +65,8 @@ objects! {
     /// Where and when the cluster's state is backed up. Without any `Keep…`, no backup is ever
     /// removed.
     pub struct ClusterBackupPolicy {
-        /// A repository of restic that no volume uses: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or
-        /// a path on the leader.
+        /// A repository of restic that no volume uses: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`,
+        /// `rest:URL`, or a path on the leader.
         to: String,
     } omitempty {
         /// The name of the secret with the repository's credentials. The default is

@@ -8,7 +8,8 @@
 //! This confines the paths that a repository names. restic keeps its capabilities, without which it
 //! could not read and restore `trusted.*` attributes.
 
-use nix::sys::signal::{Signal, killpg};
+use super::refusal::Refusal;
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 use shoal_engine::sandbox::{Bind, Root, Sandbox};
@@ -180,14 +181,24 @@ fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
 
 impl Process {
     /// Waits for the end. It gives up only on a program that is silent for `silence_max`, never on
-    /// a slow one.
-    pub(super) async fn finish(&mut self, silence_max: Duration) -> Ended {
+    /// a slow one. If it `ends_at_refusal`, it does not let restic insist on deleting a file.
+    pub(super) async fn finish(
+        &mut self,
+        silence_max: Duration,
+        mut ends_at_refusal: bool,
+    ) -> Ended {
         let (mut error_output, mut chunk) = (Vec::new(), vec![0; STDERR_BYTES_MAX]);
         let pid = self.pid;
         let ending = async {
             while let Ok(count @ 1..) = self.stderr.read(&mut chunk).await {
                 error_output.extend_from_slice(&chunk[..count]);
                 error_output.drain(..error_output.len().saturating_sub(STDERR_BYTES_MAX));
+                if ends_at_refusal
+                    && let Some(refusal) = Refusal::find(&String::from_utf8_lossy(&error_output))
+                {
+                    ends_at_refusal = false;
+                    end_after(refusal, pid);
+                }
             }
             (&mut self.exit).await.unwrap_or_default()
         };
@@ -215,6 +226,17 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
+    }
+}
+
+/// Gives restic the time to delete its lock, if it can. Its ssh must live until then.
+fn end_after(refusal: Refusal, pid: Pid) {
+    let sent = match refusal {
+        Refusal::Lock => killpg(pid, Signal::SIGKILL),
+        Refusal::Data => kill(pid, Signal::SIGINT),
+    };
+    if let Err(err) = sent {
+        tracing::trace!(%err, "restic had ended already");
     }
 }
 

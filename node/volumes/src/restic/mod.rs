@@ -8,6 +8,7 @@ mod check;
 mod jail;
 mod output;
 mod reading;
+mod refusal;
 
 use crate::error::{Result, VolumeError};
 use bytes::Bytes;
@@ -16,10 +17,13 @@ use futures_util::stream::BoxStream;
 use jail::{CHILD_LOG, Ended, Jail};
 pub(crate) use output::Snapshot;
 use output::{Summary, Trouble, gist};
+use refusal::{Refusal, rules_out_removals};
 use shoal_backoff::Backoff;
 use shoal_engine::sandbox::Bind;
 use shoal_model::volume::Programs;
-use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
+use shoal_model::volume::credentials::{
+    Credentials, PASSWORD, REST_PASSWORD, REST_USERNAME, SSH_KNOWN_HOSTS,
+};
 use shoal_model::volume::place::RepositoryLocation;
 use shoal_model::volume::status::{Backups, MadeBackup};
 use shoal_model::{NodeId, Timestamp};
@@ -28,6 +32,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::ChildStdout;
@@ -84,6 +89,8 @@ pub(crate) struct Restic {
     folder: Option<PathBuf>,
     /// What all calls have in common.
     jail: Jail,
+    /// A call has found that the repository forbids deleting.
+    is_append_only: AtomicBool,
 }
 
 /// One run of the program.
@@ -92,6 +99,8 @@ struct Call<'a> {
     args: Vec<String>,
     /// It may change the repository.
     writes: bool,
+    /// It has nothing left to do once the repository refuses to delete a file.
+    ends_at_refusal: bool,
     bind: Option<Bind>,
     feed: Option<Feed<'a>>,
     silence_max: Duration,
@@ -107,6 +116,10 @@ impl Call<'_> {
         let args = args.iter().map(ToString::to_string).collect();
         Self { args, writes: true, silence_max: WORK_SILENCE_MAX, ..Self::default() }
     }
+
+    fn deleting(args: &[&str]) -> Self {
+        Self { ends_at_refusal: true, ..Self::writing(args) }
+    }
 }
 
 impl Restic {
@@ -119,8 +132,14 @@ impl Restic {
         let known_hosts = variables.remove(SSH_KNOWN_HOSTS);
         let folder =
             matches!(place, RepositoryLocation::Folder(_)).then(|| PathBuf::from(location));
-        let inside = if folder.is_some() { FOLDER } else { location };
-        let fixed = [("RESTIC_REPOSITORY", inside), ("HOME", "/"), ("TZ", "UTC")];
+        let inside = match (place, variables.get(REST_USERNAME)) {
+            (RepositoryLocation::Folder(_), _) => FOLDER.to_owned(),
+            (RepositoryLocation::Rest, Some(user)) => {
+                with_login(location, user, variables.get(REST_PASSWORD).map_or("", String::as_str))
+            }
+            _ => location.to_owned(),
+        };
+        let fixed = [("RESTIC_REPOSITORY", inside.as_str()), ("HOME", "/"), ("TZ", "UTC")];
         variables.extend(fixed.map(|(name, value)| (name.to_owned(), value.to_owned())));
         let mut jail = Jail {
             program: PROGRAM,
@@ -143,7 +162,12 @@ impl Restic {
             let ssh = format!("{SSH} -E {CHILD_LOG} -p {port} {login} -s sftp");
             jail.args.push(format!("--option=sftp.command={ssh}"));
         }
-        Ok(Self { location: location.to_owned(), folder, jail })
+        Ok(Self {
+            location: location.to_owned(),
+            folder,
+            jail,
+            is_append_only: AtomicBool::new(false),
+        })
     }
 
     /// Signs the locks. restic takes a lock for stale if it has this host's name and its process is
@@ -159,6 +183,11 @@ impl Restic {
 
     pub(crate) const fn is_folder(&self) -> bool {
         self.folder.is_some()
+    }
+
+    /// Whether the calls so far have found that the repository forbids deleting.
+    pub(crate) fn is_append_only(&self) -> bool {
+        self.is_append_only.load(Ordering::Relaxed)
     }
 
     /// Refuses a folder that would be lost together with `dir`, or be backed up into itself.
@@ -226,8 +255,8 @@ impl Restic {
     /// Returns once no other run of restic keeps backups out.
     pub(crate) async fn await_locks(&self) -> Result<()> {
         // Unless it is told not to, even this takes the same kind of lock as a backup.
-        let call = Call::writing(&["cat", "config"]);
-        self.check("back up to", &self.run_locking(&call, BACKUP_LOCK_WAIT_MAX).await?.0)
+        let call = Call::deleting(&["cat", "config"]);
+        self.check_deletion("back up to", &self.run_locking(&call, BACKUP_LOCK_WAIT_MAX).await?.0)
     }
 
     /// Makes a snapshot that shows the data as it was `at` that time.
@@ -280,8 +309,8 @@ impl Restic {
     async fn withdraw(&self, summary: &Summary, ended: &Ended) -> VolumeError {
         let id = &summary.snapshot_id;
         let why = gist(&ended.error_output);
-        match self.run_locking(&Call::writing(&["forget", id]), BACKUP_LOCK_WAIT_MAX).await {
-            Ok((Ended { code: Some(0), .. }, _)) => self.failure("back up to", &why),
+        match self.delete(&Call::deleting(&["forget", id]), BACKUP_LOCK_WAIT_MAX).await {
+            Ok(()) if !self.is_append_only() => self.failure("back up to", &why),
             _ => self.failure(
                 "back up to",
                 &format!("snapshot `{id}` lacks files: remove it with `restic forget`: {why}"),
@@ -290,16 +319,24 @@ impl Restic {
     }
 
     /// Removes snapshots by their ids. If it `prunes`, it also frees the space that no snapshot
-    /// needs any more.
+    /// needs any more. A repository that forbids deleting keeps everything, which is no error.
     pub(crate) async fn remove(&self, snapshots: &[String], prunes: bool) -> Result<()> {
-        let mut forget = Call::writing(&["forget"]);
+        let mut forget = Call::deleting(&["forget"]);
         forget.args.extend(snapshots.iter().take(FORGOTTEN_MAX).cloned());
         let forget = (!snapshots.is_empty()).then_some(forget);
-        for call in [forget, prunes.then(|| Call::writing(&["prune"]))].iter().flatten() {
-            let (ended, _) = self.run_locking(call, THINNING_LOCK_WAIT_MAX).await?;
-            self.check("remove old backups from", &ended)?;
+        for call in [forget, prunes.then(|| Call::deleting(&["prune"]))].iter().flatten() {
+            self.delete(call, THINNING_LOCK_WAIT_MAX).await?;
         }
         Ok(())
+    }
+
+    /// Runs a call whose lock keeps all others out. It must follow a backup, which has shown
+    /// whether that lock can be deleted again.
+    async fn delete(&self, call: &Call<'_>, wait_max: Duration) -> Result<()> {
+        if self.is_append_only() {
+            return Ok(());
+        }
+        self.check_deletion("remove old backups from", &self.run_locking(call, wait_max).await?.0)
     }
 
     /// The snapshots with `tag`, the oldest first. A damaged one may have any tag. It is an error
@@ -355,7 +392,8 @@ impl Restic {
         let call = Call::reading(&["dump", &snapshot.id, &format!("/{name}")], WORK_SILENCE_MAX);
         let (mut process, _, stdout) =
             self.jail_for(&call).start().await.map_err(|err| self.unstarted(&err))?;
-        let (ended, consumed) = tokio::join!(process.finish(call.silence_max), consume(stdout));
+        let (ended, consumed) =
+            tokio::join!(process.finish(call.silence_max, false), consume(stdout));
         // If `consume` fails and closes the pipe, restic dies of SIGPIPE and prints nothing. So
         // anything that it has printed is the real cause.
         if consumed.is_err() && !ended.error_output.trim().is_empty() {
@@ -373,7 +411,7 @@ impl Restic {
             if Trouble::of(&ended) != Trouble::Locked || began.elapsed() >= wait_max {
                 return Ok((ended, output));
             }
-            self.check("unlock", &self.run(&Call::writing(&["unlock"])).await?.0)?;
+            self.check_deletion("unlock", &self.run(&Call::deleting(&["unlock"])).await?.0)?;
             // The jitter keeps two nodes that have locked each other out from coming back at the
             // same time.
             sleep(backoff.next_pause()).await;
@@ -414,8 +452,10 @@ impl Restic {
                 Err(err) => Err(self.failure("read", &err.to_string())),
             }
         };
-        let finish = async { Result::Ok(process.finish(call.silence_max).await) };
+        let finish =
+            async { Result::Ok(process.finish(call.silence_max, call.ends_at_refusal).await) };
         let (ended, output, ()) = tokio::try_join!(finish, collect, feed)?;
+        self.is_append_only.fetch_or(rules_out_removals(&ended.error_output), Ordering::Relaxed);
         Ok((ended, output))
     }
 
@@ -453,6 +493,10 @@ impl Restic {
         Err(self.failure(action, &why))
     }
 
+    fn check_deletion(&self, action: &str, ended: &Ended) -> Result<()> {
+        Refusal::find(&ended.error_output).map_or_else(|| self.check(action, ended), |_| Ok(()))
+    }
+
     fn unstarted(&self, err: &io::Error) -> VolumeError {
         self.failure("start restic for", &err.to_string())
     }
@@ -466,6 +510,14 @@ impl Restic {
 pub fn installed_programs() -> Programs {
     let is_installed = |inside| program(inside, "").is_ok();
     Programs { has_restic: is_installed(PROGRAM), has_ssh: is_installed("/ssh") }
+}
+
+/// Old versions take the login of a REST server only from its URL. They hide its password in their
+/// messages.
+fn with_login(location: &str, user: &str, password: &str) -> String {
+    let [user, password] = [user, password]
+        .map(|text| Vec::from_iter(text.bytes().map(|byte| format!("%{byte:02X}"))).concat());
+    location.replacen("://", &format!("://{user}:{password}@"), 1)
 }
 
 /// Finds the program that is to be `inside` a jail.

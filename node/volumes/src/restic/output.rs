@@ -11,10 +11,11 @@ const GIST_CHARS_MAX: usize = 300;
 /// The most that is repeated of a name from a repository.
 const NAME_CHARS_MAX: usize = 255;
 
-/// How a folder, an SFTP server and S3 say that a file is not there.
-const ABSENT: [&str; 4] = [
+/// How a folder, an SFTP server, a REST server and S3 say that a file is not there.
+const ABSENT: [&str; 5] = [
     "no such file or directory",
     "file does not exist",
+    "<config/> does not exist",
     "specified key does not exist",
     "specified bucket does not exist",
 ];

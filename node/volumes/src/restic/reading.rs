@@ -60,7 +60,7 @@ impl Restic {
                 }
             }
         };
-        let finish = async { Result::Ok(process.finish(call.silence_max).await) };
+        let finish = async { Result::Ok(process.finish(call.silence_max, false).await) };
         let (ended, ()) = tokio::try_join!(finish, copy)?;
         self.check("read a file from", &ended)
     }

@@ -1,0 +1,51 @@
+//! Recognizes a repository that forbids deleting.
+//!
+//! The exit code does not tell: new versions of restic end with 0, and old ones first try each file
+//! again for most of a minute, while their lock keeps all backups out.
+
+/// How file systems, REST servers and the providers of S3 refuse, in lower case.
+const REFUSALS: [&str; 7] =
+    ["denied", "forbidden", "not permitted", "not allowed", "authorized", "not entitled", "worm"];
+/// How restic begins to say that it has failed to delete a file, or a lock.
+const FAILED: &str = "Remove(<";
+const FAILED_LOCK: &str = "Remove(<lock/";
+
+/// What a repository has refused to delete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refusal {
+    Lock,
+    Data,
+}
+
+impl Refusal {
+    /// The first one in what restic has printed.
+    pub(super) fn find(error_output: &str) -> Option<Self> {
+        let line = error_output.lines().find(|line| {
+            line.contains(FAILED) && REFUSALS.iter().any(|word| line.to_lowercase().contains(word))
+        })?;
+        Some(if line.contains(FAILED_LOCK) { Self::Lock } else { Self::Data })
+    }
+}
+
+/// Whether no removal may be tried after this output. A lock that was not deleted counts whatever
+/// the reason is, because that of a removal would keep all backups out for good.
+pub(super) fn rules_out_removals(error_output: &str) -> bool {
+    error_output.contains(FAILED_LOCK) || Refusal::find(error_output).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_told_from_an_outage() {
+        let check = |output, refusal, is_final| {
+            assert_eq!((Refusal::find(output), rules_out_removals(output)), (refusal, is_final));
+        };
+        check("Remove(<lock/01>) failed: Access Denied.", Some(Refusal::Lock), true);
+        check("Remove(<snapshot/21>) returned error: 403 Forbidden", Some(Refusal::Data), true);
+        check("Remove(<snapshot/21>) failed: connection refused", None, false);
+        check("Remove(<lock/01>) failed: unheard of", None, true);
+        check("Save(<lock/01>) failed: Access Denied.", None, false);
+    }
+}
