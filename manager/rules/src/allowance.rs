@@ -7,6 +7,7 @@ use shoal_model::access::allowance::{Allowance, Allowed, WayToRoot, bind_path};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::ChangeAllowance;
 use shoal_model::id::AllowanceId;
+use shoal_model::secret::SecretKind;
 use shoal_model::stack_images::check_pattern;
 use shoal_model::volume::place::{RepositoryLocation, is_same_place};
 use shoal_store::State;
@@ -45,7 +46,9 @@ pub fn change(
         let entry = checked(entry)?;
         take(&mut allowed, &entry);
         let others = state.allowances().filter(|other| other.stacks != *stacks);
-        refuse_nested_bind(&entry, others.flat_map(|other| &other.allowed).chain(&allowed))?;
+        let others: Vec<_> = others.flat_map(|other| &other.allowed).chain(&allowed).collect();
+        refuse_nested_bind(&entry, others.iter().copied())?;
+        refuse_readable_keys(state, &entry, &others)?;
         warnings.extend(warning(state, stacks, &entry));
         allowed.insert(entry);
         if allowed.len() > ENTRIES_MAX {
@@ -75,6 +78,43 @@ pub fn change(
         None => Some(StoreAction::Create(object(id, Meta::default(), allowed))),
     };
     Ok((Vec::from_iter(action), warnings))
+}
+
+/// Whether the entry lets a stack name this secret for its backups, without reading it.
+pub(crate) fn lends(entry: &Allowed, name: &str) -> bool {
+    matches!(entry, Allowed::Backup { secret: Some(lent), .. } if lent == name)
+}
+
+/// Whoever reads the keys of a repository can erase it, so a secret is either lent or readable.
+fn refuse_readable_keys(
+    state: &State,
+    entry: &Allowed,
+    others: &[&Allowed],
+) -> Result<(), Failure> {
+    let name = match entry {
+        Allowed::Backup { secret: Some(name), .. } => name,
+        Allowed::Secret(name) if others.iter().any(|other| lends(other, name)) => {
+            return Err(Failure::precondition(format!(
+                "`{entry}`: it is a `--backup-secret`, and whoever reads it can erase those \
+                 backups: give the tasks another secret"
+            )));
+        }
+        _ => return Ok(()),
+    };
+    let stored = state.secret_by_name(SecretKind::Secret, name);
+    let why = if let Some(stack) = stored.and_then(|stored| stored.stack()) {
+        format!("it belongs to stack `{stack}`, whose deployers can read it")
+    } else if let Some(user) = stored.and_then(|stored| state.secret_users(stored.id).next()) {
+        format!("the tasks of service `{}` can read it", user.spec.name)
+    } else if others.contains(&&Allowed::Secret(name.clone())) {
+        format!("`--secret {name}` lets deployers read it")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::precondition(format!(
+        "`--backup-secret {name}`: {why}: put the keys into a secret outside of all stacks, with \
+         `shoal secret create NAME FILE`, and name that"
+    )))
 }
 
 /// Removes the entry about the same thing, and says whether there was one.
@@ -158,6 +198,10 @@ fn warning(state: &State, stacks: &StackPattern, entry: &Allowed) -> Option<Stri
         Allowed::Network(name) => state.network_by_name(name)?.spec.local.as_ref().map(|_| {
             format!("network `{name}` belongs to the nodes, and may lead past their firewalls")
         }),
+        Allowed::Backup { location, secret: None } => Some(format!(
+            "the deployers of `{stacks}` have the keys of `{location}`, and so can read and erase \
+             all backups in it: keep the keys from them with `--backup-secret`"
+        )),
         Allowed::Backup { location, .. } => {
             let is_it = |other: &Allowed| matches!(other, Allowed::Backup { location: other, .. } if is_same_place(other, location));
             let mut others = state.allowances().filter(|other| other.stacks != *stacks);
@@ -206,6 +250,18 @@ mod tests {
             }
             Err(failure) => failure.error.message,
         }
+    }
+
+    #[test]
+    fn the_keys_of_backups_are_either_lent_or_readable() {
+        let lent = [Allowed::Backup { location: "/b".to_owned(), secret: Some("keys".to_owned()) }];
+        let read = [Allowed::Secret("keys".to_owned())];
+        let mut state = new_state();
+        run(&mut state, "pr-*", &read, &[]);
+        assert!(run(&mut state, "shop", &lent, &[]).contains("lets deployers read it"));
+        run(&mut state, "pr-*", &[], &read);
+        assert_eq!(run(&mut state, "shop", &lent, &[]), "");
+        assert!(run(&mut state, "pr-*", &read, &[]).contains("can erase"));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use super::sight::{Sight, needs_admin};
 use crate::Failure;
 use crate::preview::{may_name, outsiders};
 use shoal_model::access::Role;
+use shoal_model::access::allowance::Allowed;
 use shoal_model::control::request::{BackUpVolume, ReplaceVolumeData, RestoreVolumes};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::volume::restore::{Goal, NamedVolume};
@@ -140,13 +141,13 @@ pub(super) fn is_backup_of(
     id: Option<VolumeId>,
 ) -> bool {
     let is_meant = |volume: &Volume| volume.name == name || Some(volume.id) == id;
-    let mut known = sight.state.volumes().filter(|volume| is_meant(volume)).peekable();
-    if known.peek().is_none() {
-        let is_closer = |other: &str| other.len() > stack.len() && is_named_after(name, other);
-        return is_named_after(name, stack)
-            && !sight.state.stacks().any(|other| is_closer(&other.name));
-    }
-    known.all(|volume| volume.stack() == Some(stack))
+    let known: Vec<_> = sight.state.volumes().filter(|volume| is_meant(volume)).collect();
+    let is_closer = |other: &str| other.len() > stack.len() && is_named_after(name, other);
+    // The id alone proves nothing: a restore can give a new volume that of one which is gone.
+    let has_name = known.iter().any(|volume| volume.name == name)
+        || (is_named_after(name, stack)
+            && !sight.state.stacks().any(|other| is_closer(&other.name)));
+    has_name && known.iter().all(|volume| volume.stack() == Some(stack))
 }
 
 /// A manager's daemon needs the credentials to list the backups for the caller, and never shows
@@ -166,10 +167,22 @@ pub(super) fn use_repository(sight: Sight<'_>, repository: &Repository) -> Resul
         let mut policies = own.flat_map(|service| service.spec.volumes.values());
         policies.any(|policy| writes_to(policy, repository))
     };
-    if has_it || declares_it() {
+    if has_it || declares_it() || is_lent(sight, repository) {
         return Ok(());
     }
     Err(needs_admin("no volume of your stacks may use that repository"))
+}
+
+/// Whether an admin has lent the repository to a stack of the caller, which need not exist yet.
+fn is_lent(sight: Sight<'_>, repository: &Repository) -> bool {
+    let Repository { location, secret } = repository.clone();
+    let entry = Allowed::Backup { location, secret: Some(secret) };
+    let granted = sight.access.grants().iter().flat_map(|grant| &grant.stacks);
+    let patterns = granted.chain(sight.state.allowances().map(|allowance| &allowance.stacks));
+    // If two patterns have a name in common, the start of one of them is such a name.
+    patterns.map(|pattern| pattern.as_str().trim_end_matches('*')).any(|stack| {
+        sight.deploys(Some(stack)) && sight.state.allowed_to(stack).any(|other| *other == entry)
+    })
 }
 
 fn check_repository(

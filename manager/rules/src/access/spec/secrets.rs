@@ -2,6 +2,7 @@
 //! own.
 
 use super::check::Check;
+use crate::allowance::lends;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::certificate::SECRET_LABEL;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
@@ -37,6 +38,8 @@ impl Check<'_> {
         let stored = self.state.secret_by_name(spec.kind, &spec.name);
         let own = stored.filter(|stored| self.is_own(stored.stack()) && stored.spec == *spec);
         let is_unchanged = match data {
+            // To declare it gives no task its data.
+            SecretData::External if self.opens_own_backups(spec) => return,
             SecretData::External => return self.used_secret("Name", spec.kind, &spec.name),
             SecretData::New(data) => own.is_some_and(|own| own.newest.data == *data),
             SecretData::Unknown => own.is_some(),
@@ -73,7 +76,12 @@ impl Check<'_> {
     }
 
     pub(super) fn used_secret(&mut self, field: &str, kind: SecretKind, name: &str) {
-        if !self.may_use_secret(kind, name) {
+        if self.may_use_secret(kind, name) {
+            return;
+        }
+        if kind == SecretKind::Secret && self.allowed.iter().any(|entry| lends(entry, name)) {
+            self.refuse(field, format_args!("secret `{name}` opens backups, so no task gets it"));
+        } else {
             let problem = format!("{kind} `{name}` is not the stack's to use");
             self.require_allowed(&entry(kind, name), field, problem);
         }
@@ -83,6 +91,23 @@ impl Check<'_> {
         let holder = self.state.secret_by_name(kind, name).map(Secret::stack);
         (self.is_own_object(name, holder) && !self.serves_cluster(kind, name))
             || self.allowed.contains(&&entry(kind, name))
+    }
+
+    /// Whether an admin has chosen the secret for the backups of the stack. A preview may declare
+    /// that of any stack, because it is made from the same file and makes no backups.
+    fn opens_own_backups(&self, spec: &SecretSpec) -> bool {
+        let own = self.state.volumes().filter(|volume| self.is_own(volume.stack()));
+        let mut policies = own.filter_map(|volume| volume.policy.backup.as_ref());
+        spec.kind == SecretKind::Secret
+            && (self.allowed.iter().any(|entry| lends(entry, &spec.name))
+                || policies.any(|policy| policy.repository.secret == spec.name)
+                || (self.is_preview && self.is_lent(&spec.name)))
+    }
+
+    /// Whether some stack may name the secret for its backups without reading it.
+    fn is_lent(&self, name: &str) -> bool {
+        let mut entries = self.state.allowances().flat_map(|allowance| &allowance.allowed);
+        entries.any(|entry| lends(entry, name))
     }
 
     /// An id must not lead to another secret than the name beside it.
@@ -108,6 +133,7 @@ impl Check<'_> {
                         || state.floating_secret_user(secret).is_some()
                 };
                 backup.is_some_and(|policy| policy.repository.secret == name)
+                    || self.is_lent(name)
                     || state
                         .issuers()
                         .is_some_and(|all| all.settings.secrets().any(|used| used == name))

@@ -47,7 +47,10 @@ impl Check<'_> {
         if !self.is_stored() {
             let name = with_service_name(name, service);
             self.managed_volume("Volumes", &name);
-            self.policy(&name, policy);
+            // The leader drops or refuses the backups that a preview declares.
+            if !self.is_preview {
+                self.policy(&name, policy);
+            }
         }
     }
 
@@ -114,13 +117,13 @@ impl Check<'_> {
             bytes_per_second_max: _,
             failover_within: _,
         })) = copies;
-        let Some(backup) = backup.as_ref().filter(|_| !self.is_preview) else { return };
+        let Some(backup) = backup else { return };
         let BackupPolicy {
             repository,
             before,
             after,
             verify,
-            // These concern only the volume's own backups.
+            // These concern only the volume's own backups, and those that exist keep their time.
             keep:
                 Retention { last: _, hourly: _, daily: _, weekly: _, monthly: _, yearly: _, all_for: _ },
             schedule: _,
@@ -150,11 +153,22 @@ impl Check<'_> {
             return self.refuse("Backup.To", why);
         }
         let can_read = self.may_use_secret(SecretKind::Secret, secret);
+        // With a password of its own, a deployer could create the repository that an admin lends.
         let is_allowed = self.allowed.iter().any(|entry| {
             matches!(entry, Allowed::Backup { location: allowed, secret: lent }
-                if allowed == location && (can_read || lent.as_ref() == Some(secret)))
+                if allowed == location && lent.as_ref().map_or(can_read, |lent| lent == secret))
         });
-        if !is_allowed {
+        let lent = self.allowed.iter().find_map(|entry| match entry {
+            Allowed::Backup { location: allowed, secret } if allowed == location => secret.clone(),
+            _ => None,
+        });
+        if let Some(lent) = lent.filter(|_| !is_allowed) {
+            let problem = format!(
+                "the backups in `{location}` are made with secret `{lent}`: name that in place of \
+                 `{secret}`"
+            );
+            self.refuse("Backup.Secret", problem);
+        } else if !is_allowed {
             let problem =
                 format!("the stack may not have backups in `{location}` with secret `{secret}`");
             let secret = (!can_read).then(|| secret.clone());

@@ -252,9 +252,9 @@ fn backups_go_only_where_an_admin_has_allowed_them() {
     fixture.refuses("allow shop --backup s3:store.test/shop`", to(location, "shop_key"));
     let secret = Some("backup".to_owned());
     fixture.allow(Allowed::Backup { location: location.to_owned(), secret });
-    fixture.passes(to(location, "shop_key"));
+    fixture.refuses("made with secret `backup`", to(location, "shop_key"));
     fixture.passes(to(location, "backup"));
-    fixture.refuses("--backup-secret bank_key", to(location, "bank_key"));
+    fixture.refuses("--backup-secret bank_key", to("/other", "bank_key"));
     for other in [
         "/etc/cron.d",
         "s3:http://127.0.0.1:9000/a",
@@ -264,9 +264,18 @@ fn backups_go_only_where_an_admin_has_allowed_them() {
         fixture.refuses("`Backup.To`", to(other, "backup"));
     }
     let lent = SecretRef::variable("A".to_owned(), "backup".to_owned());
-    fixture.refuses("--secret backup", |spec| spec.task.container.secrets = vec![lent]);
+    fixture.refuses("opens backups", |spec| spec.task.container.secrets = vec![lent]);
     let repository = Repository { location: location.to_owned(), secret: "backup".to_owned() };
     has(&fixture.ask(|check| check.repository("bank_data", &repository)), "does not begin with");
+}
+
+#[test]
+fn a_preview_sends_no_keys_to_a_server_of_its_own() {
+    let refusal = Fixture::new().ask(|check| {
+        check.creates_preview();
+        check.volume_policy("shop_data", &backup("s3:thief.test/loot", "bank_key"));
+    });
+    has(&refusal, "`Backup.To`");
 }
 
 #[test]
