@@ -28,6 +28,11 @@ mod ci {
     }
 
     #[test]
+    fn root_backups_work_with_a_repository_that_forbids_deleting() {
+        story(1, 0, "append_only");
+    }
+
+    #[test]
     fn root_backups_and_restores_outlive_crashes_power_cuts_leaders_and_full_disks() {
         with_disks(3, 2, async |test| tell(test, "volumes/backups faults", &[]).await);
     }

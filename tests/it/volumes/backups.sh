@@ -137,6 +137,30 @@ sftp() {
     refused 'REMOTE HOST IDENTIFICATION' shoal volume backup one --secret impostor
 }
 
+append_only() {
+    mkdir store
+    serve manager1 rclone serve restic --config /dev/null --append-only --addr 127.0.0.1:8000 --user me --pass 'p@s/s' "$PWD/store"
+    serve manager1 python3 "$(dirname "$0")/no_delete.py"
+    soon inside manager1 curl -s --noproxy '*' http://127.0.0.1:8001
+    secret backup RESTIC_PASSWORD=$RESTIC_PASSWORD RESTIC_REST_USERNAME=me 'RESTIC_REST_PASSWORD=p@s/s'
+    holding db manager1
+    shoal volume backup db --to rest:http://127.0.0.1:8000/shop --keep-last 1 --keep-all-for 0
+    shoal volume backup db 2>told
+    has 'forbids deleting' cat told
+    is '' ls store/shop/locks
+
+    # Where locks stay too, that of a removal would keep the next backup out.
+    todays manager1
+    shoal volume backup db --to rest:http://127.0.0.1:8001/strict 2>>told
+    for _ in 1 2; do shoal volume backup db 2>>told; done
+    no_match WARNING told
+    is 3 lines ls store/strict/snapshots
+    has sound shoal volume backup db --check
+    shoal volume restore db --as copy
+    is db cat "$(data manager1 copy)/log"
+    shoal status
+}
+
 damage() {
     secret backup RESTIC_PASSWORD=$RESTIC_PASSWORD
     holding db worker1
