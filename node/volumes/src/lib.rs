@@ -15,6 +15,7 @@
 //! * `backup` makes backups with the program restic (`restic`). `round` backs several volumes up as
 //!   of one instant. `review` compares the repository with the cluster's ledger, and says whether
 //!   any backup may be removed. `retention` then chooses them, with the help of `counts`.
+//!   `promise` keeps those whose time has not come.
 //! * `settling` tells the leader whether tasks take connections, which a first backup waits for.
 //! * `restore` reads the backups that the leader has chosen. `rehearsal` tests a backup by
 //!   restoring it to spare volumes and running the user's command on them, in a container that is
