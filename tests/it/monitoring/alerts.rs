@@ -65,6 +65,11 @@ mod long {
     }
 
     #[test]
+    fn root_alerts_tell_of_a_clone() {
+        story(1, "manager1 clone");
+    }
+
+    #[test]
     fn root_alerts_tell_of_a_lost_node_and_a_broken_mesh() {
         story(1, "manager1 nodes");
     }

@@ -102,6 +102,14 @@ quorum() {
     ended quorum_lost cluster
 }
 
+clone() {
+    snapshot worker1
+    boot_beside worker1 copy
+    began node_cloned worker1
+    on copy shoal leave --force
+    ended node_cloned worker1
+}
+
 damaged_log() {
     host kill manager3
     rm -r "$HOSTS/manager3/data/raft"
@@ -235,15 +243,14 @@ backups() {
     shoal volume backup data --check --max-pause 10m
     ended backup_pause_long data
 
-    mkdir taken && mv repository/snapshots/* taken
+    rm repository/snapshots/*
+    RESTIC_PASSWORD=word restic --no-cache -r repository backup team.key \
+        --tag "volume-id=$(shoal volume inspect --cluster -f '{{.ID}}' data)"
     shoal volume backup data
     began backups_missing data
-    shoal volume backup data --accept
-    ended backups_missing data
-    mv taken/* repository/snapshots
-    shoal volume backup data
     began backups_unknown data
     shoal volume backup data --accept
+    ended backups_missing data
     ended backups_unknown data
 
     shoal swarm backup --to "$PWD/cluster" --check-every 1s --verify-every 1s
