@@ -17,6 +17,7 @@
 //! * `preview` says what a stack with an expiry may have, and `preview_removal` takes it apart.
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a
 //!   [`Pass`].
+//! * [`clones`] says which machine is a node, if several have its key.
 //! * `one_off` makes the task of `svc run`, and says when it is over.
 //! * `identities` makes, changes and expires identities and their credentials.
 //! * `login_providers` says who the token of a provider of OpenID Connect logs in as.
