@@ -49,6 +49,9 @@ pub struct Context {
     /// The condition `quorum_lost`, while this manager has it. All others are in the store:
     /// `State::conditions`.
     pub lost_quorum: watch::Sender<Option<Condition>>,
+    /// Whether any node has had a session with this manager. The clone of an only manager leads
+    /// too, but every node calls the original, even its own.
+    pub is_reached: watch::Sender<bool>,
     /// What the checks of ingress nodes have found, while this manager leads.
     pub ingress: watch::Sender<IngressFindings>,
     /// The clients of the providers of DNS and of floating addresses, with their limits of
@@ -90,6 +93,7 @@ impl Context {
             volume_feeds: VolumeFeeds::default(),
             judgements: Judgements::default(),
             lost_quorum: watch::Sender::new(None),
+            is_reached: watch::Sender::new(false),
             ingress: watch::Sender::default(),
             providers: Providers::default(),
             registries: None,

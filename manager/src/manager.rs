@@ -425,6 +425,11 @@ impl ManagerHandle {
         })
     }
 
+    /// Whether any node has had a session with this manager. Until then it may be a clone.
+    pub fn is_reached(&self) -> bool {
+        *self.parts.context.is_reached.borrow()
+    }
+
     /// The state after every entry that this manager has, committed or not. It also answers after a
     /// shutdown.
     ///
@@ -458,7 +463,7 @@ impl ManagerHandle {
         if let Some(sources) = &parts.sources {
             let floating =
                 crate::entrance::floating::run(parts.context.clone(), sources.nodes.clone());
-            parts.tasks.spawn(floating.boxed());
+            parts.tasks.spawn(crate::runner::once_reached(&parts.context, floating.boxed()));
             parts.tasks.spawn(crate::host_paths::run(parts.context.clone()).boxed());
             parts.tasks.spawn(crate::project_copies::run(parts.context.clone()).boxed());
             parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());

@@ -38,6 +38,7 @@ impl Term {
     ) -> (SessionId, Arc<Outbox>) {
         let id = SessionId::from_bits(self.context.ids.bits());
         let outbox = Arc::new(Outbox::default());
+        self.context.is_reached.send_replace(true);
         let state = self.context.store.view();
         let was_present =
             state.node(node_id).is_some_and(|node| node.description.is_some() && !node.is_down());

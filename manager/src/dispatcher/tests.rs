@@ -171,6 +171,7 @@ impl Fixture {
             netfeeds: NetFeeds::new(),
             volume_feeds: crate::volume_feeds::VolumeFeeds::default(),
             lost_quorum: Default::default(),
+            is_reached: Default::default(),
             judgements: Default::default(),
             ingress: Default::default(),
             providers: crate::dns_providers::Providers::default(),

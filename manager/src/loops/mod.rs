@@ -73,7 +73,8 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), previews::PreviewLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), slowdown::SlowdownLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), CertificateController::new(&context)).boxed());
-    loops.spawn(runner::run(context.clone(), RecordController::new(&context)).boxed());
+    let records = runner::run(context.clone(), RecordController::new(&context));
+    loops.spawn(runner::once_reached(&context, records.boxed()));
     loops.spawn(runner::run(context.clone(), ClusterAlerts::new(&context)).boxed());
     loops.spawn(runner::run(context.clone(), logins::LoginLoop).boxed());
     loops.spawn(volume_stream::run(context.clone()).boxed());

@@ -16,4 +16,4 @@ mod tests;
 
 pub(crate) use jobs::Jobs;
 pub(crate) use reconciler::{FULL_PASS_PERIOD, Reconciler, run};
-pub(crate) use term::while_leading;
+pub(crate) use term::{once_reached, while_leading};

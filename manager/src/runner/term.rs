@@ -39,3 +39,18 @@ pub(crate) async fn while_leading(
         }
     }
 }
+
+/// Holds back work that changes something outside of the cluster, until this manager is known to be
+/// no clone. See [`Context::is_reached`].
+pub(crate) fn once_reached(
+    context: &Context,
+    work: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    let (mut is_reached, cancel) = (context.is_reached.subscribe(), context.cancel.clone());
+    Box::pin(async move {
+        let reached = async { is_reached.wait_for(|it| *it).await.is_ok() };
+        if cancel.run_until_cancelled(reached).await == Some(true) {
+            work.await;
+        }
+    })
+}

@@ -207,7 +207,7 @@ impl ClusterBackups<'_> {
 
     fn leader(&self) -> Option<(ManagerHandle, NodeId)> {
         let leads = |(manager, _): &(ManagerHandle, _)| {
-            manager.consensus().leadership().borrow().is_leader()
+            manager.is_reached() && manager.consensus().leadership().borrow().is_leader()
         };
         self.lifecycle.state().require_manager().ok().filter(leads)
     }

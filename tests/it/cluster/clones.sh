@@ -64,7 +64,9 @@ worker() {
 
 only_manager() {
     database_on manager1
-    boot_beside manager1 copy
+    boot_beside manager1 copy unplugged
+    soon is true on copy docker info -f '{{.Swarm.ControlAvailable}}'
+    host plug copy
     soon has '10.99.0.1 is the node, 10.99.0.2 is kept out' flagged
     runs copy 0
     is false on copy docker info -f '{{.Swarm.ControlAvailable}}'

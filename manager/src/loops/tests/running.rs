@@ -184,6 +184,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         netfeeds: crate::netfeed::NetFeeds::new(),
         volume_feeds: crate::volume_feeds::VolumeFeeds::default(),
         lost_quorum: Default::default(),
+        is_reached: Default::default(),
         judgements: Default::default(),
         ingress: Default::default(),
         providers: crate::dns_providers::Providers::default(),
