@@ -20,7 +20,7 @@ const BLOCK_BYTES: usize = 512;
 /// The text of an injected error, which distinguishes it from a real one.
 pub(crate) const INJECTED: &str = "simulated fsync error";
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Content {
     bytes: Vec<u8>,
     /// Blocks that were written since the last sync, as they were before.
@@ -73,7 +73,7 @@ impl Content {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Files {
     next: u64,
     contents: BTreeMap<u64, Content>,
@@ -105,6 +105,17 @@ impl MemoryDisk {
             content.crash(&mut random);
         }
         files.fail_syncs = 0;
+    }
+
+    /// Takes what another disk has synced below `from`, and has it below `to`.
+    pub(crate) fn copy_from(&self, other: &Self, from: &Path, to: &Path) {
+        let mut files = other.lock().clone();
+        let names = files.synced_names.iter();
+        files.synced_names = names
+            .filter_map(|(name, id)| Some((to.join(name.strip_prefix(from).ok()?), *id)))
+            .collect();
+        *self.lock() = files;
+        self.crash(|| 0);
     }
 
     /// The next sync fails, and what it should have made durable is in doubt.
@@ -290,6 +301,10 @@ pub struct RecordDisk(Arc<Mutex<Option<Vec<u8>>>>);
 impl RecordDisk {
     pub(crate) fn clear(&self) {
         *self.lock() = None;
+    }
+
+    pub(crate) fn copy_from(&self, other: &Self) {
+        *self.lock() = other.lock().clone();
     }
 
     pub(crate) fn bytes(&self) -> usize {

@@ -50,8 +50,10 @@ pub struct Container {
     /// Must not run without a lease.
     pub fenced: bool,
     pub phase: ContainerPhase,
-    /// The names of the volumes that it writes.
+    /// The names of the volumes that it mounts.
     volumes: Vec<String>,
+    /// It may write them.
+    writes: bool,
     deadline: Option<Deadline>,
     created: Timestamp,
 }
@@ -133,11 +135,11 @@ impl FakeEngine {
         act(&mut self.volumes.lock())
     }
 
-    /// The volumes of the running containers, once for each container.
-    pub(crate) fn mounted_volumes(&self) -> Vec<String> {
+    /// The volumes that running containers write, once for each container.
+    pub(crate) fn written_volumes(&self) -> Vec<String> {
         let state = self.state.borrow();
         let running = state.containers.values().filter(|one| one.is_running());
-        running.flat_map(|one| one.volumes.clone()).collect()
+        running.filter(|one| one.writes).flat_map(|one| one.volumes.clone()).collect()
     }
 
     /// For each container that runs on the volume, whether it has a fencing deadline.
@@ -223,6 +225,17 @@ impl FakeEngine {
     /// How often the machine has lost its power.
     pub(crate) fn reboots(&self) -> u64 {
         self.state.borrow().reboots
+    }
+
+    /// Takes the containers and volumes of another engine, as they are after a power cut.
+    pub(crate) fn copy_from(&self, other: &Self) {
+        let source = other.state.borrow();
+        self.state.send_modify(|state| {
+            state.containers.clone_from(&source.containers);
+            state.made = state.made.max(source.made);
+        });
+        *self.volumes.lock() = other.volumes.lock().clone();
+        self.crash();
     }
 
     /// The program of the `choice`th running container fails. Returns its service.
@@ -351,6 +364,7 @@ impl TaskRuntime for FakeEngine {
                 slot: task.slot,
                 fenced,
                 phase: ContainerPhase::Created,
+                writes: volumes.iter().any(|name| task.spec.writes(name)),
                 volumes,
                 deadline: deadline.map(Deadline::new),
                 // Only the order counts.

@@ -6,6 +6,7 @@ use crate::volume_disk::{Content, LocalVolume};
 use shoal_model::Volume;
 use shoal_model::volume::{DataSource, Step};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 /// The writes of all databases, and the repository with their backups.
 #[derive(Debug, Default)]
@@ -15,6 +16,9 @@ pub(crate) struct Ledger {
     databases: BTreeMap<String, History>,
     /// By the id of the snapshot.
     pub(crate) backups: BTreeMap<String, Content>,
+    /// The writes that the standbys had when their holder's disk went back. Some disk must keep one
+    /// of them, unless the database goes on from it.
+    pub(crate) newer: Option<RangeInclusive<u64>>,
 }
 
 #[derive(Debug)]
@@ -35,6 +39,8 @@ enum Switch {
     Failover(Milestone),
     Restore(Option<Content>),
     Reset,
+    /// The operator has chosen the data of a disk that has gone back.
+    Adoption,
 }
 
 impl Ledger {
@@ -43,6 +49,11 @@ impl Ledger {
         let history =
             History { epoch: 1, contents: vec![Content::EMPTY], switches: BTreeMap::new() };
         self.databases.insert(name.to_owned(), history);
+    }
+
+    /// The number of the last write of any database.
+    pub(crate) const fn writes(&self) -> u64 {
+        self.writes
     }
 
     pub(crate) fn is_database(&self, name: &str) -> bool {
@@ -60,7 +71,8 @@ impl Ledger {
         let operation = volume.status.operation.as_ref();
         let Some(operation) = operation.filter(|one| one.step == Step::Activating) else { return };
         let switch = match &operation.source {
-            DataSource::Holder | DataSource::Local(_) => Switch::Move,
+            DataSource::Holder => Switch::Move,
+            DataSource::Local(_) => Switch::Adoption,
             DataSource::Copy if volume.failover_within().is_some() => {
                 Switch::Failover(Milestone::VolumeFailedOverByItself)
             }
@@ -92,6 +104,7 @@ impl Ledger {
             return Err(format!("it is of epoch {epoch}, but {} has had writes", history.epoch));
         }
         let reached = history.advance(epoch, volume.content)?;
+        self.newer.take_if(|newer| newer.contains(&volume.content.0));
         self.writes += 1;
         volume.content = Content(self.writes);
         history.contents.push(volume.content);
@@ -104,7 +117,7 @@ impl History {
     fn advance(&mut self, epoch: u64, found: Content) -> Result<Vec<Milestone>, String> {
         let mut reached = Vec::new();
         // Copies are asynchronous, so a failover may lose the newest writes. Nothing else may lose
-        // any.
+        // any, but by the operator's choice.
         let mut may_lose_writes = false;
         for epoch in self.epoch + 1..=epoch {
             let switch = self.switches.get(&epoch);
@@ -118,6 +131,7 @@ impl History {
                     self.contents = vec![backup.ok_or("it was restored from no known backup")?];
                     reached.push(Milestone::VolumeRestored);
                 }
+                Switch::Adoption => may_lose_writes = true,
                 Switch::Reset => {
                     self.contents = vec![Content::EMPTY];
                     reached.push(Milestone::VolumeReset);

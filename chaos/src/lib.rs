@@ -9,6 +9,7 @@
 //!
 //! * [`simulate`]: one run: seeded faults, then healing, then a check that everything has
 //!   recovered.
+//! * [`simulate_console`]: machines are cloned, and their disks are put back to snapshots.
 //! * [`simulate_days`]: a year without faults, in which nothing may grow or expire.
 //! * [`simulate_wrong_clocks`]: releases during which clocks jump by a day.
 //! * [`World`]: the state that outlives a crash, and outside observations of it.
@@ -25,6 +26,7 @@ mod api;
 pub mod checks;
 mod client;
 mod clock;
+mod console;
 mod damage;
 mod disk;
 mod engine;
@@ -50,6 +52,7 @@ mod world;
 mod year;
 
 pub use clock::{SeededIds, SimulatedClock};
+pub use console::simulate_console;
 pub use disk::{MemoryDisk, RecordDisk};
 pub use engine::{Container, Ending, FakeEngine};
 pub use milestone::Milestone;

@@ -80,7 +80,8 @@ pub(crate) fn addr(number: u64) -> SocketAddr {
     SocketAddr::new(turmoil::lookup(host(number)), CONTROL_PORT)
 }
 
-fn node_at(addr: SocketAddr) -> Option<u64> {
+/// The number of the machine with this address.
+pub(crate) fn node_at(addr: SocketAddr) -> Option<u64> {
     turmoil::reverse_lookup(addr.ip())?.strip_prefix("node")?.parse().ok()
 }
 

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use shoal_engine::{Gate, Stamp};
 use shoal_model::volume::found::FoundData;
-use shoal_model::{OperationId, VolumeId};
+use shoal_model::volume::status::Serial;
+use shoal_model::{NodeId, OperationId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ pub(crate) struct LocalVolume {
     /// A leader has confirmed the holder since the machine started.
     pub(crate) is_confirmed: bool,
     pub(crate) is_aside: bool,
+    /// The last transfer to each standby.
+    pub(crate) sent: BTreeMap<NodeId, Serial>,
 }
 
 impl LocalVolume {
@@ -38,6 +41,7 @@ impl LocalVolume {
             has_copies: false,
             is_confirmed: false,
             is_aside: false,
+            sent: BTreeMap::new(),
         }
     }
 
@@ -64,9 +68,11 @@ pub(crate) struct Snapshot {
     /// In simulated time, which never jumps.
     pub(crate) taken_at: Duration,
     pub(crate) epoch: u64,
+    /// That of its transfer to a standby.
+    pub(crate) serial: Option<Serial>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct VolumeDisk {
     pub(crate) local: BTreeMap<String, LocalVolume>,
     pub(crate) staged: BTreeMap<OperationId, Staged>,
@@ -101,6 +107,13 @@ impl VolumeDisk {
         let mut all = self.local.iter();
         let (name, _) = all.find(|(_, volume)| volume.is_aside && volume.stamp == Some(stamp))?;
         Some(name.clone())
+    }
+
+    /// All data on the disk, in whatever role.
+    pub(crate) fn contents(&self) -> impl Iterator<Item = Content> {
+        let local = self.local.values().map(|volume| volume.content);
+        let staged = self.staged.values().map(|staged| staged.content);
+        local.chain(staged).chain(self.copies.values().map(|copy| copy.content))
     }
 
     /// All volumes that have a stamp.

@@ -68,6 +68,8 @@ pub(crate) struct Plan {
     pub(crate) demoted: Option<u64>,
     /// The member whose log was damaged: its node, and the Raft id that it had.
     pub(crate) damaged: Option<(u64, RaftNodeId)>,
+    /// The machine that runs beside its original, and that nobody has chosen.
+    pub(crate) unchosen_clone: Option<u64>,
     /// Nodes that must leave, and then be removed from the store.
     pub(crate) leaving: BTreeSet<NodeId>,
     /// Certificates that were due for renewal when their daemon started.
@@ -250,6 +252,11 @@ impl World {
 
     pub(crate) fn set_identity(&self, number: u64, identity: IdentityHandle) {
         self.lock().identities.insert(number, identity);
+    }
+
+    /// The machine is gone, with its key.
+    pub(crate) fn forget_identity(&self, number: u64) {
+        self.lock().identities.remove(&number);
     }
 
     /// The certificate that a node presents, or presented last.

@@ -3,7 +3,7 @@
 
 use super::worker::{Transfer, Worker};
 use crate::engine::FakeEngine;
-use crate::network::{SimulatedLink, addr};
+use crate::network::{SimulatedLink, addr, node_at};
 use crate::volume_disk::VolumeDisk;
 use crate::world::World;
 use rand::rngs::StdRng;
@@ -15,7 +15,7 @@ use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{VolumeOrder, VolumeOrders, VolumeReport, VolumeReports};
 use shoal_model::volume::found::FoundData;
 use shoal_transport::{Connector as _, Expect, RpcSender, RpcStream, StreamError};
-use shoal_volumes::orders::{guarded_names, has_copy, needs_staged};
+use shoal_volumes::orders::{guarded_names, has_copy, must_set_copy_aside, needs_staged};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -178,7 +178,7 @@ impl Supervisor {
             self.with_worker(orders.own, order, |worker| {
                 reports.push((worker.work(), worker.standby_copy().map(|copy| copy.taken_at)));
                 for (node_id, transfer) in worker.transfers(are_copies_due) {
-                    self.send(node_id, transfer);
+                    self.send(order, node_id, transfer);
                 }
             });
         }
@@ -186,12 +186,20 @@ impl Supervisor {
     }
 
     /// Sends data in the background. A transfer that fails is made up for by the next.
-    fn send(&self, node_id: NodeId, transfer: Transfer) {
-        let Some(addr) = self.world.number_of(node_id).map(addr) else { return };
+    fn send(&self, order: &VolumeOrder, node_id: NodeId, transfer: Transfer) {
+        let peer = order.peers.iter().find(|peer| peer.node_id == node_id);
+        let Some(number) = peer.and_then(|peer| node_at(peer.addr)) else { return };
+        let (this, order) = (self.clone(), order.clone());
         let link = SimulatedLink(self.world.clone());
         shoal_spawn::spawn(timeout(COPY_PERIOD, async move {
             let expect = Expect::Node(node_id, None);
-            let mut stream = link.open(addr, expect, transfer.method()).await.ok()?;
+            let mut stream = link.open(addr(number), expect, transfer.method()).await.ok()?;
+            // A look at the disk of the node that has answered stands for its offer.
+            let other = &this.world.machine(number).engine;
+            let received = other.with_volumes(|disk| disk.copies.get(&transfer.volume_id)?.serial);
+            let transfer = this.with_worker(order.volume.node_id, &order, |worker| {
+                worker.number(transfer, node_id, received)
+            })?;
             stream.send(&transfer).await.ok()?;
             // The other node closes the stream once it has read the data.
             stream.recv::<()>().await.ok()
@@ -207,7 +215,10 @@ fn tidy(disk: &mut VolumeDisk, Orders { own, volumes }: &Orders) {
         volumes.iter().any(|order| needs_staged(&order.volume, *own, *operation, sealed))
     });
     disk.copies.retain(|id, _| {
-        volumes.iter().any(|order| order.volume.id == *id && has_copy(order, *own))
+        volumes.iter().any(|order| {
+            order.volume.id == *id
+                && (has_copy(order, *own) || must_set_copy_aside(&order.volume, *own))
+        })
     });
     let guarded = guarded_names(volumes, *own);
     for (_, volume) in disk.local.iter_mut().filter(|(name, _)| !guarded.contains(*name)) {

@@ -82,7 +82,7 @@ impl Database {
         }
     }
 
-    fn spec(self) -> ServiceSpec {
+    pub(crate) fn spec(self) -> ServiceSpec {
         let name = self.name().to_owned();
         let mut spec = specs::service(name.clone(), ServiceMode::Replicated { replicas: 1 });
         spec.task.container.mounts.push(specs::volume_mount(name.clone()));
@@ -255,7 +255,11 @@ impl User {
 }
 
 /// The leader chooses the target.
-const fn request(volume: &Volume, id: OperationId, source: DataSource) -> ReplaceVolumeData {
+pub(crate) const fn request(
+    volume: &Volume,
+    id: OperationId,
+    source: DataSource,
+) -> ReplaceVolumeData {
     ReplaceVolumeData {
         volume_id: volume.id,
         id,

@@ -31,7 +31,7 @@ impl VolumeWatch {
     pub(crate) fn look_at_containers(&mut self, world: &World) {
         self.writers.clear();
         for (number, machine) in world.machines() {
-            for name in machine.engine.mounted_volumes() {
+            for name in machine.engine.written_volumes() {
                 if !world.with_ledger(|ledger| ledger.is_database(&name)) {
                     continue;
                 }
@@ -86,6 +86,17 @@ impl VolumeWatch {
                 Err(why) => world.trace().violation(format!("node{number} writes `{name}`: {why}")),
             }
         }
+    }
+}
+
+/// Newer data is never overwritten by older.
+pub(crate) fn check_newer_data(world: &World) {
+    let Some(newer) = world.with_ledger(|ledger| ledger.newer.clone()) else { return };
+    let is_kept = world.machines().any(|(_, machine)| {
+        machine.engine.with_volumes(|disk| disk.contents().any(|data| newer.contains(&data.0)))
+    });
+    if !is_kept {
+        world.trace().violation(format!("no disk has the newer writes {newer:?} any more"));
     }
 }
 

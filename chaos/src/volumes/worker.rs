@@ -7,11 +7,12 @@ use serde::{Deserialize, Serialize};
 use shoal_engine::{Gate, Stamp};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{Held, Progress, VolumeOrder, VolumeReport};
-use shoal_model::volume::status::{FormerData, MadeBackup};
+use shoal_model::volume::status::{FormerData, MadeBackup, Serial};
 use shoal_model::volume::{DataSource, Fate, Layout, Operation, Step};
 use shoal_model::{NodeId, OperationId, Volume, VolumeId};
 use shoal_volumes::orders::{
-    Guard, expects, has_copy, is_former_data, is_present_data, staging, stamp_of,
+    Guard, expects, has_copy, is_former_data, is_present_data, newer_copy, next_serial, staging,
+    stamp_of,
 };
 
 /// Data on its way from a holder to another node.
@@ -58,9 +59,11 @@ impl<'a> Worker<'a> {
     pub(super) fn work(&mut self) -> VolumeReport {
         let volume = self.volume();
         let own = self.own;
-        let is_holder = volume.node_id == own;
+        let is_trusted = volume.status.doubt.is_none();
+        let is_holder = is_trusted && volume.node_id == own;
         let held = if is_holder && self.activate() { self.hold() } else { None };
-        let own_former = volume.status.former.iter().filter(|former| former.node_id == own);
+        let own_former =
+            volume.status.former.iter().filter(|former| is_trusted && former.node_id == own);
         let former = own_former.filter_map(|former| self.settle(former)).collect();
         let operation = staging(self.order, self.own);
         let operation =
@@ -74,16 +77,32 @@ impl<'a> Worker<'a> {
             copy_problem: None,
             operation,
             former,
-            copy_snapshots: Vec::new(),
+            copy_snapshots: Vec::from_iter(
+                self.standby_copy().map(|copy| copy.taken_at.as_nanos()),
+            ),
             rehearsal: None,
             shortage: None,
             missing_bind: None,
             is_copy_damaged: false,
-            copy_serial: None,
-            newer_copy: None,
+            copy_serial: self.standby_copy().and_then(|copy| copy.serial).or(self.sent_in_doubt()),
+            newer_copy: self.newer_copy().filter(|_| is_holder),
             images: volume.status.images.clone(),
             image_problem: None,
         }
+    }
+
+    /// The standby that, by the record, has newer data than this node has of the present epoch.
+    fn newer_copy(&self) -> Option<NodeId> {
+        let volume = self.volume();
+        let local = self.disk.local.get(&volume.name)?;
+        newer_copy(volume, &local.sent).filter(|_| is_present_data(volume, local.stamp))
+    }
+
+    /// What a holder that was put back knows of its transfers to the standby with the newer copy.
+    fn sent_in_doubt(&self) -> Option<Serial> {
+        let volume = self.volume();
+        let standby = volume.newer_copy().filter(|_| volume.node_id == self.own)?;
+        self.disk.local.get(&volume.name)?.sent.get(&standby).copied()
     }
 
     /// Puts the staged data of this epoch in place, if there is any. False: a container is in the
@@ -91,6 +110,13 @@ impl<'a> Worker<'a> {
     fn activate(&mut self) -> bool {
         let volume = self.volume();
         let stamp = stamp_of(volume);
+        // Users adopt only the data that has the volume's name already.
+        if let Some(Operation { source: DataSource::Local(_), step: Step::Activating, .. }) =
+            volume.status.operation
+            && let Some(local) = self.disk.local.get_mut(&volume.name)
+        {
+            local.stamp = Some(stamp);
+        }
         let Some((operation, content)) = self.disk.sealed(stamp) else { return true };
         if !self.set_aside(Stamp { epoch: volume.epoch - 1, ..stamp }) {
             return false;
@@ -119,8 +145,9 @@ impl<'a> Worker<'a> {
     /// Stamps, guards and backs up the data, if the node has it.
     fn hold(&mut self) -> Option<Held> {
         let volume = self.volume();
+        let is_behind = self.newer_copy().is_some();
         let local = self.disk.local.get_mut(&volume.name)?;
-        if !is_present_data(volume, local.stamp) {
+        if is_behind || !is_present_data(volume, local.stamp) {
             local.gate = Gate::Closed;
             return None;
         }
@@ -151,6 +178,12 @@ impl<'a> Worker<'a> {
         if let Some((operation, content)) = self.disk.sealed(stamp) {
             self.disk.staged.remove(&operation);
             self.disk.keep_aside(&volume.name, content, stamp);
+        } else if former.copy_snapshot.is_some() {
+            if let (Some(copy), None) =
+                (self.disk.copies.get(&volume.id).copied(), &former.aside_as)
+            {
+                self.disk.keep_aside(&volume.name, copy.content, stamp);
+            }
         } else if has_name && !self.set_aside(stamp) {
             return None;
         }
@@ -168,7 +201,8 @@ impl<'a> Worker<'a> {
             return Some(if is_finished { Progress::Finished } else { Progress::Staged });
         }
         let content = match &operation.source {
-            DataSource::Holder | DataSource::Local(_) => return None,
+            DataSource::Holder => return None,
+            DataSource::Local(_) => return Some(Progress::Staged),
             DataSource::Copy => self.disk.copies.get(&self.volume().id).map(|copy| copy.content),
             DataSource::Backup { choice, .. } => {
                 self.order.restore_credentials.as_ref()?;
@@ -194,13 +228,14 @@ impl<'a> Worker<'a> {
         let volume = self.volume();
         let local = self.disk.local.get(&volume.name);
         let content = match local.filter(|local| local.stamp == Some(stamp_of(volume))) {
-            _ if volume.node_id != self.own => return Vec::new(),
+            _ if volume.node_id != self.own || volume.status.doubt.is_some() => return Vec::new(),
             Some(local) => local.content,
             // A new volume gets its layout by a move to its own node, before it has any data.
             None if !volume.materialized => Content::EMPTY,
             None => return Vec::new(),
         };
-        let standbys = volume.status.copies.iter().filter(|_| are_copies_due);
+        let standbys =
+            volume.status.copies.iter().filter(|_| are_copies_due && self.newer_copy().is_none());
         let copies = standbys.map(|copy| (copy.node_id, Purpose::StandbyCopy));
         let moving =
             volume.status.operation.as_ref().filter(|one| one.source == DataSource::Holder);
@@ -211,11 +246,32 @@ impl<'a> Worker<'a> {
             }
             Step::Stopping | Step::Finishing | Step::Activating => None,
         });
-        let snapshot =
-            Snapshot { content, taken_at: self.world.trace().now(), epoch: volume.epoch };
+        let snapshot = Snapshot {
+            content,
+            taken_at: self.world.trace().now(),
+            epoch: volume.epoch,
+            serial: None,
+        };
         let transfer =
             |purpose| Transfer { volume_id: volume.id, epoch: volume.epoch, purpose, snapshot };
         copies.chain(pass).map(|(node_id, purpose)| (node_id, transfer(purpose))).collect()
+    }
+
+    /// Gives a transfer to a standby its serial, and notes that. `None`: the standby, whose copy is
+    /// from the transfer `received`, has newer data.
+    pub(super) fn number(
+        &mut self,
+        mut transfer: Transfer,
+        standby: NodeId,
+        received: Option<Serial>,
+    ) -> Option<Transfer> {
+        if matches!(transfer.purpose, Purpose::StandbyCopy) {
+            let local = self.disk.local.get_mut(&self.order.volume.name)?;
+            let serial = next_serial(transfer.epoch, local.sent.get(&standby).copied(), received)?;
+            local.sent.insert(standby, serial);
+            transfer.snapshot.serial = Some(serial);
+        }
+        Some(transfer)
     }
 
     /// Takes data from the holder, if the node's own order agrees. Transfers may overtake each

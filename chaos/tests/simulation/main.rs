@@ -9,7 +9,7 @@
 mod entropy;
 mod seeds;
 
-use shoal_chaos::{Failure, Trace, simulate};
+use shoal_chaos::{Failure, Trace, simulate, simulate_console};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -34,7 +34,14 @@ const SEED_TWICE: u64 = 8;
 #[ignore = "needs a seed: `cargo xtask simulate seed SEED`"]
 fn one_seed() {
     let seed = number("SHOAL_SEED").expect("SHOAL_SEED is set");
-    let summary = run(move |trace| simulate(seed, trace));
+    let summary = run(move |trace| {
+        let summary = simulate(seed, trace.clone())?;
+        // CI has a test of its own for the console, and so spares its fixed seeds that time.
+        if !SEEDS.contains(&seed) && seed != SEED_TWICE {
+            simulate_console(seed, trace)?;
+        }
+        Ok(summary)
+    });
     println!("seed {seed}: {summary:?}");
 }
 
@@ -51,7 +58,7 @@ fn new_seeds_find_nothing() {
 
 mod ci {
     use super::{SEED_TWICE, SEEDS, number, run, seeds};
-    use shoal_chaos::simulate_wrong_clocks;
+    use shoal_chaos::{simulate_console, simulate_wrong_clocks};
 
     #[test]
     fn nothing_is_lost_and_everything_converges_after_faults() {
@@ -61,6 +68,12 @@ mod ci {
     #[test]
     fn one_seed_twice_is_the_same_run() {
         assert_eq!(seeds::run(SEED_TWICE).unwrap(), seeds::run(SEED_TWICE).unwrap());
+    }
+
+    #[test]
+    fn clones_and_disks_that_go_back_make_no_second_writer_and_lose_no_newer_data() {
+        let seed = number("SHOAL_SEED").unwrap_or(1);
+        run(move |trace| simulate_console(seed, trace));
     }
 
     #[test]
