@@ -27,39 +27,43 @@ pub(crate) struct Finding<'a> {
 
 /// The deployment goes on only if there are no `objections`.
 #[derive(Debug, Default)]
-pub(crate) struct Verdict<'a> {
+pub(crate) struct BackupDecision<'a> {
     /// The backups to restore, by the name of the volume.
     pub(crate) chosen: BTreeMap<&'a str, &'a ListedBackup>,
     pub(crate) warnings: Vec<String>,
     pub(crate) objections: Vec<String>,
 }
 
-/// The verdict for a user who has not chosen.
-pub(crate) fn offer<'a>(findings: &[Finding<'a>]) -> Verdict<'a> {
-    let mut verdict = Verdict::default();
+/// The decision for a user who has not chosen.
+pub(crate) fn offer<'a>(findings: &[Finding<'a>], now: Timestamp) -> BackupDecision<'a> {
+    let mut decision = BackupDecision::default();
+    let criteria = Criteria { pick: &Pick::Undisputed, until: None, listed_at: now, now };
     for finding in findings {
         let name = finding.name;
         match finding.error() {
             Some(err) if err.code == ErrorCode::Unavailable && !finding.was_tried => {
-                verdict.warnings.push(format!(
+                decision.warnings.push(format!(
                     "volume `{name}` begins empty, and it is not known whether it has backups: \
                      {err}; look later with `shoal volume backups {name}`"
                 ));
             }
             None if finding.backups().is_empty() && !finding.was_tried => {}
-            _ => verdict.objections.push(finding.describe()),
+            None if finding.candidates().doubt(&criteria).is_some() => {
+                decision.objections.push(finding.describe_choice());
+            }
+            _ => decision.objections.push(finding.describe()),
         }
     }
-    verdict
+    decision
 }
 
-/// The verdict for a user who wants the data back, and may have named some `snapshots`.
+/// The decision for a user who wants the data back, and may have named some `snapshots`.
 pub(crate) fn choose<'a>(
     findings: &[Finding<'a>],
     snapshots: &[String],
     now: Timestamp,
-) -> Verdict<'a> {
-    let mut verdict = Verdict::default();
+) -> BackupDecision<'a> {
+    let mut decision = BackupDecision::default();
     let named = |finding: &Finding<'_>| snapshots.iter().find(|start| finding.has(start)).cloned();
     let has_any = findings.iter().any(|finding| !finding.backups().is_empty());
     // A snapshot that is named also decides for the volumes that were backed up with it.
@@ -67,34 +71,36 @@ pub(crate) fn choose<'a>(
     ordered.sort_by_key(|finding| named(finding).is_none());
     for finding in &ordered {
         let pick = named(finding).map_or(Pick::Undisputed, Pick::Snapshot);
-        if pick == Pick::Undisputed && verdict.chosen.contains_key(finding.name) {
+        if pick == Pick::Undisputed && decision.chosen.contains_key(finding.name) {
             continue;
         }
         let criteria = Criteria { pick: &pick, until: None, listed_at: now, now };
         let text = finding.describe();
         match finding.candidates().ranked(&criteria) {
-            Ok(ranked) => verdict.take(finding.name, &ranked, findings, &criteria),
+            Ok(ranked) => decision.take(finding.name, &ranked, findings, &criteria),
             Err(_) if !finding.backups().is_empty() => {
-                verdict.objections.push(format!("{text}. Name the right one: --restore=SNAPSHOT"));
+                decision.objections.push(finding.describe_choice());
             }
             Err(_) if has_any && finding.error().is_none() => {
-                verdict.warnings.push(format!("{text}, and begins empty"));
+                decision.warnings.push(format!("{text}, and begins empty"));
             }
-            Err(_) => verdict.objections.push(text),
+            Err(_) => decision.objections.push(text),
         }
     }
     for start in snapshots {
-        if !verdict.chosen.values().any(|backup| backup.snapshot.starts_with(start)) {
-            verdict.objections.push(format!("no new volume can get snapshot `{start}`"));
+        if !decision.chosen.values().any(|backup| backup.snapshot.starts_with(start)) {
+            decision.objections.push(format!("no new volume can get snapshot `{start}`"));
         }
     }
-    verdict.warnings.extend(split_warning(&verdict.chosen));
-    verdict
+    decision.warnings.extend(split_warning(&decision.chosen));
+    decision
 }
 
 /// Such as "snapshot 1a2b3c4d of 2026-03-01 14:00:00 UTC, made on server1".
 pub(crate) fn describe(backup: &ListedBackup) -> String {
-    format!("snapshot {} of {}, made on {}", short(&backup.snapshot), time(backup.at), backup.host)
+    let ListedBackup { snapshot, at, host, caveat, .. } = backup;
+    let caveat = caveat.map(|caveat| format!(", {}", caveat.describe())).unwrap_or_default();
+    format!("snapshot {} of {}, made on {host}{caveat}", short(snapshot), time(*at))
 }
 
 fn split_warning(chosen: &BTreeMap<&str, &ListedBackup>) -> Option<String> {
@@ -109,7 +115,7 @@ fn split_warning(chosen: &BTreeMap<&str, &ListedBackup>) -> Option<String> {
     })
 }
 
-impl<'a> Verdict<'a> {
+impl<'a> BackupDecision<'a> {
     /// Takes the best of the `ranked` backups whose instant the other volumes of its task have too,
     /// with theirs. If there is none, it takes the best alone.
     fn take(
@@ -163,24 +169,36 @@ impl<'a> Finding<'a> {
         Candidates::new(None, &self.backups())
     }
 
+    fn describe_choice(&self) -> String {
+        let newest = self.backups().into_iter().max_by_key(|it| (it.caveat.is_none(), it.at));
+        let id = newest.map(|backup| short(&backup.snapshot)).unwrap_or_default();
+        format!("{}. A restore must name the right one, as in --restore={id}", self.describe())
+    }
+
     /// Names the last backup of each volume that has had the name. The newest of all may be of one
-    /// that was begun empty by mistake.
+    /// that was begun empty by mistake, or of a drill.
     fn describe(&self) -> String {
         let Self { name, location, .. } = self;
         if let Some(err) = self.error() {
             return format!(
-                "volume `{name}` is new, and may have backups that can't be read: {err}"
+                "volume `{name}` is new, and may have backups that can't be read: {err}. A \
+                 restore needs that mended first"
             );
         }
         let mut last = self.backups();
         last.sort_by_key(|backup| Reverse(backup.at));
         let mut seen = BTreeSet::new();
-        last.retain(|backup| seen.insert(backup.volume_id));
+        // The last backup without a caveat is shown behind a newer one that has one.
+        last.retain(|backup| {
+            !seen.contains(&(backup.volume_id, false))
+                && seen.insert((backup.volume_id, backup.caveat.is_some()))
+        });
+        let volumes: BTreeSet<_> = last.iter().map(|backup| backup.volume_id).collect();
         let shown: Vec<_> = last.into_iter().take(SHOWN_MAX).map(describe).collect();
-        let what = match shown.len() {
+        let what = match volumes.len() {
             0 => return format!("volume `{name}` has no backups in `{location}`"),
             1 => "of that name. The last is",
-            _ => "of several volumes of that name. The last of each are",
+            _ => "of that name from several sources. The last of each are",
         };
         format!("volume `{name}` is new, but `{location}` has backups {what} {}", shown.join("; "))
     }
@@ -226,17 +244,17 @@ mod tests {
             list,
             was_tried: false,
         });
-        let verdict = match restore {
+        let decision = match restore {
             Some(ids) => {
                 let ids = Vec::from_iter(ids.split_whitespace().map(str::to_owned));
                 choose(&findings, &ids, Timestamp::from_seconds(100))
             }
-            None => offer(&findings),
+            None => offer(&findings, Timestamp::from_seconds(100)),
         };
-        let chosen = Vec::from_iter(verdict.chosen.values().map(|it| it.snapshot.as_str()));
-        let outcome = chosen.join(" ") + &"!".repeat(verdict.warnings.len());
-        let outcome = if verdict.objections.is_empty() { outcome.as_str() } else { "stop" };
-        assert_eq!(outcome, expected, "{verdict:?}");
+        let chosen = Vec::from_iter(decision.chosen.values().map(|it| it.snapshot.as_str()));
+        let outcome = chosen.join(" ") + &"!".repeat(decision.warnings.len());
+        let outcome = if decision.objections.is_empty() { outcome.as_str() } else { "stop" };
+        assert_eq!(outcome, expected, "{decision:?}");
     }
 
     #[test]
