@@ -15,7 +15,7 @@ use shoal_store::State;
 pub struct Review<'a> {
     pub state: &'a State,
     pub stack: &'a str,
-    /// The tasks of all services of the version.
+    /// The tasks of its services, once the version is deployed.
     pub specs: Vec<&'a TaskSpec>,
     /// The paths of which the user has not said that writes can be left behind. A rollback has
     /// none.
@@ -31,8 +31,11 @@ impl<'a> Review<'a> {
         items: &[&'a Item],
         answers: &'a CopyAnswers,
     ) -> Self {
-        let specs =
-            items.iter().copied().filter_map(|item| Some(&item.service()?.spec.task)).collect();
+        let declared = items.iter().copied().filter_map(|item| Some(&item.service()?.spec));
+        let released = declared.filter(|spec| !request.spared.contains(&spec.name));
+        let spared =
+            request.spared.iter().filter_map(|name| Some(&state.service_by_name(name)?.spec));
+        let specs = released.chain(spared).map(|spec| &spec.task).collect();
         let guarded_paths =
             if request.options.ignore_existing_data { &[] } else { &request.guessed_paths[..] };
         Self { state, stack: &request.name, specs, guarded_paths, answers }
@@ -50,7 +53,7 @@ impl<'a> Review<'a> {
         for copy in own {
             match self.judge(copy) {
                 Ok(warning) => warnings.extend(warning.map(|text| escaped(&text))),
-                Err(text) => refusals.push(escaped(&text)),
+                Err(failure) => refusals.push(escaped(&failure.error.message)),
             }
         }
         if refusals.is_empty() {
@@ -61,7 +64,7 @@ impl<'a> Review<'a> {
     }
 
     /// The warning or the refusal for one copy.
-    fn judge(&self, copy: &ProjectCopy) -> Result<Option<String>, String> {
+    fn judge(&self, copy: &ProjectCopy) -> Result<Option<String>, Failure> {
         let stays = self.specs.iter().any(|spec| mounts(spec, copy));
         if !stays && !self.is_current(copy) {
             return Ok(None);
@@ -77,11 +80,11 @@ impl<'a> Review<'a> {
         let node = self.state.node_name(copy.node_id);
         let fact = format!("a task on node `{node}` has written `{}`", copy.path_of(written));
         match (path, stays) {
-            (Some(path), false) => Err(format!(
+            (Some(path), false) => Err(Failure::precondition(format!(
                 "{fact}, and would lose that, because the content or the modes of `{path}` have \
                  changed here. {}, or add `--ignore-existing-data` this once",
                 self.ways_out(copy, written, path)
-            )),
+            ))),
             (Some(path), true) => Ok(Some(format!(
                 "{fact}, which no backup and no other node has. {}",
                 self.ways_out(copy, written, path)
@@ -96,14 +99,14 @@ impl<'a> Review<'a> {
     }
 
     /// A node that is down holds no release up, because its tasks have left the copy already.
-    fn judge_silence(&self, copy: &ProjectCopy, path: Option<&str>) -> Result<String, String> {
+    fn judge_silence(&self, copy: &ProjectCopy, path: Option<&str>) -> Result<String, Failure> {
         let node = self.state.node_name(copy.node_id);
         let fact =
             format!("node `{node}` does not say whether a task has written to `{}`", copy.target);
         match path.filter(|_| self.state.ready_node(copy.node_id).is_some()) {
-            Some(path) => Err(format!(
+            Some(path) => Err(Failure::precondition(format!(
                 "{fact}: try again, or replace `{path}` all the same with `--ignore-existing-data`"
-            )),
+            ))),
             None => {
                 Ok(format!("{fact}. If one has, that stays there, and `shoal status` will name it"))
             }
