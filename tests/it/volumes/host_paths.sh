@@ -63,7 +63,8 @@ going_over() {
     first=$(node_of old_db)
     inside "$first" touch /srv/old/row
     sed -i 's/: swarm/: compose/' compose.yaml
-    refused 'is not the same on `worker1`, `worker2`' deploy -p stranger
+    sed 's|/srv/old:/data|{type: bind, source: /srv/old, target: /data, x-one-writer: false}|' compose.yaml >stranger.yaml
+    refused 'is not the same on `worker1`, `worker2`' deploy -p stranger -c stranger.yaml
     deploy
     is row on "$first" within old_db ls /data
 
