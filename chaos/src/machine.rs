@@ -10,7 +10,6 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, NetworkSink, TaskRuntime};
 use shoal_daemon::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
-use shoal_model::id::BootId;
 use shoal_model::network::{WireGuardBackend, WireGuardDescription};
 use shoal_model::volume::BtrfsSupport;
 use shoal_model::{NodeDescription, NodeId, Resources};
@@ -77,14 +76,6 @@ impl Machine for SimulatedMachine {
     async fn remove_overlay(&self) -> bool {
         self.parts().overlay.crash();
         false
-    }
-
-    fn boot(&self) -> BootId {
-        BootId::from_bits(u128::from(self.number) << 64 | u128::from(self.parts().engine.reboots()))
-    }
-
-    fn local_address(&self, _: SocketAddr) -> Option<IpAddr> {
-        Some(crate::network::addr(self.number).ip())
     }
 
     fn runtime(&self) -> Arc<dyn TaskRuntime> {
@@ -154,6 +145,10 @@ struct SimulatedPorts {
 impl Ports for SimulatedPorts {
     fn identity(&self) -> &IdentityHandle {
         &self.identity
+    }
+
+    fn local_address(&self, _: SocketAddr) -> Option<IpAddr> {
+        Some(crate::network::addr(self.machine.number).ip())
     }
 
     fn control(&self) -> Arc<dyn Connector> {

@@ -9,6 +9,7 @@ use crate::world::{CERTIFICATE_LIFE, LEAVER, World, host};
 use shoal_api::{InitOptions, JoinOptions, LocalState};
 use shoal_daemon::{Lifecycle, NodeOptions, join_token};
 use shoal_model::cluster::Redacted;
+use shoal_model::id::BootId;
 use shoal_model::rpc::RpcError;
 use shoal_model::{Availability, ClusterSpec};
 use shoal_store::consensus::{Leadership, WallClock as _};
@@ -38,6 +39,7 @@ pub(crate) async fn run_daemon(world: &World, number: u64, founding: fn() -> Ini
     let machine = world.machine(number);
     world.trace().note(format_args!("node{number} starts"));
     let options = NodeOptions {
+        boot: BootId::from_bits(u128::from(number) << 64 | u128::from(machine.engine.reboots())),
         data_root: machine.data_root.clone(),
         listen: addr(number),
         advertise: None,

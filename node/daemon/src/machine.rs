@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, FileDisk, NetworkSink, TaskRuntime};
 use shoal_manager::manager::{Host, RandomIds, SystemClock};
-use shoal_model::id::BootId;
 use shoal_model::node::DiskShortage;
 use shoal_model::session::ManagerPeer;
 use shoal_model::volume::{BtrfsSupport, Programs};
@@ -49,13 +48,6 @@ pub trait Machine: Send + Sync + 'static {
     /// Removes the cluster's networks from the machine, whichever daemon made them and however far
     /// it got. It needs nothing of the membership. Returns whether there were any.
     async fn remove_overlay(&self) -> bool;
-
-    /// Stays the same when the daemon restarts, and differs after a reboot and in a clone.
-    fn boot(&self) -> BootId;
-
-    /// The IP address of `advertised` if the machine has it, and otherwise the one from which it
-    /// would call there. `None` without a route.
-    fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr>;
 
     /// Whether the disk is nearly full, and every change of that.
     fn disk_shortage(&self) -> tokio::sync::watch::Receiver<Option<DiskShortage>> {
@@ -197,6 +189,10 @@ pub enum PortError {
 pub trait Ports: Send + Sync + 'static {
     /// The identity that the sockets present.
     fn identity(&self) -> &IdentityHandle;
+
+    /// The IP address of `advertised` if the machine has it, and otherwise the one from which it
+    /// would call there. `None` without a route.
+    fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr>;
 
     /// Makes the manager's calls.
     fn control(&self) -> Arc<dyn Connector>;

@@ -6,6 +6,7 @@ use shoal_agent::images::SpreadOptions;
 use shoal_api::{BindError, TlsFiles};
 use shoal_engine::{EngineOptions, OWN_PROGRAM};
 use shoal_image::RegistrySettings;
+use shoal_model::id::BootId;
 use shoal_model::resources::GenericResources;
 use shoal_overlay_net::{InstanceTag, WireGuardChoice};
 use std::net::{IpAddr, SocketAddr};
@@ -230,6 +231,8 @@ impl DaemonOptions {
 /// The settings of a [`crate::Lifecycle`].
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
+    /// Stays the same when the daemon restarts, and differs after a reboot and in a clone.
+    pub boot: BootId,
     pub data_root: PathBuf,
     /// The default address for `init` and `join`. A member keeps the address that it joined with.
     pub listen: SocketAddr,

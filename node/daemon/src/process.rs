@@ -25,6 +25,7 @@ use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventT
 use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
 use shoal_model::error::chain;
+use shoal_model::id::BootId;
 use shoal_overlay_net::local::reserve_ports;
 use shoal_overlay_net::probe::PROBE_PORT;
 use shoal_overlay_net::{FloatingHandle, InstanceTag};
@@ -201,7 +202,11 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, DaemonError> {
             .to_string_lossy()
             .into_owned(),
     };
+    // Machines without `/proc` all get the same id, and pass for one.
+    let boot =
+        shoal_transport::ca::sha256(shoal_engine::boot_name().unwrap_or_default().as_bytes());
     Ok(NodeOptions {
+        boot: BootId::from_bits(u128::from_be_bytes(std::array::from_fn(|index| boot[index]))),
         data_root: options.engine.data_root.clone(),
         listen: options.listen,
         advertise: options.advertise_addr,
@@ -283,7 +288,6 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         &options.engine.run_root.join("rehearsals"),
     );
     let machine = LinuxMachine {
-        boot: LinuxMachine::read_boot(),
         proxy: proxy.clone(),
         disk: disk.clone(),
         events: events.clone(),

@@ -1,3 +1,5 @@
+//! An original, its next boot and its clone ask to be one node.
+
 use super::*;
 use shoal_model::node::ManagerStatus;
 use shoal_model::{

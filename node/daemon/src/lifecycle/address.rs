@@ -158,7 +158,7 @@ fn routed_address(managers: &[SocketAddr]) -> Option<IpAddr> {
     first.into_iter().chain(others).find_map(source_towards)
 }
 
-/// See [`crate::Machine::local_address`].
+/// See [`crate::Ports::local_address`].
 pub(crate) fn local_address(advertised: SocketAddr) -> Option<IpAddr> {
     let ip = advertised.ip();
     let mut interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();

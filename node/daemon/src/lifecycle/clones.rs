@@ -37,7 +37,7 @@ const KEPT_OUT_PAUSE: Duration = Duration::from_secs(1);
 
 /// What has become known about this machine.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Verdict {
+pub(super) enum MachineVerdict {
     /// It is the node, at a new address.
     Moved,
     Refused,
@@ -53,16 +53,13 @@ pub(super) async fn check_start(
     record: &mut NodeRecord,
 ) -> Option<BootId> {
     let mut heard_at = Instant::now();
-    while record.mark.is_none()
-        && record.has_moved(&*node.machine)
-        && heard_at.elapsed() < SILENCE_MAX
-    {
+    while record.mark.is_none() && node.has_moved(record) && heard_at.elapsed() < SILENCE_MAX {
         match ask_anybody(node, ports, record).await {
             Some(Admission::Granted { .. }) => {
                 note_address(node, record);
                 return None;
             }
-            Some(Admission::Refused) => return Some(node.machine.boot()),
+            Some(Admission::Refused) => return Some(node.options.boot),
             Some(Admission::Pending) => heard_at = Instant::now(),
             None => {}
         }
@@ -72,11 +69,11 @@ pub(super) async fn check_start(
 }
 
 /// Waits for a verdict that changes something for a machine in this state.
-pub(super) async fn next_verdict(node: &Context, state: &State) -> Verdict {
+pub(super) async fn next_verdict(node: &Context, state: &State) -> MachineVerdict {
     match state {
         State::Active(member, _) => tokio::select! {
             biased;
-            () = member.agent.refused_as_clone() => Verdict::Refused,
+            () = member.agent.refused_as_clone() => MachineVerdict::Refused,
             verdict = verdict_on_address(node, member) => verdict,
         },
         State::KeptOut(ports, record) => loop {
@@ -85,7 +82,7 @@ pub(super) async fn next_verdict(node: &Context, state: &State) -> Verdict {
                 && let Some(Admission::Granted { addr }) =
                     ask_leader(node, &**ports, record, false).await
             {
-                return Verdict::Chosen(addr);
+                return MachineVerdict::Chosen(addr);
             }
             sleep(KEPT_OUT_PAUSE).await;
         },
@@ -98,23 +95,23 @@ pub(super) async fn next_verdict(node: &Context, state: &State) -> Verdict {
 }
 
 /// For a machine that has started at a new address without an answer.
-async fn verdict_on_address(node: &Context, member: &Member) -> Verdict {
+async fn verdict_on_address(node: &Context, member: &Member) -> MachineVerdict {
     let record = NodeRecord::load(&node.options.data_root).ok().flatten();
-    let Some(record) = record.filter(|record| record.has_moved(&*node.machine)) else {
+    let Some(record) = record.filter(|record| node.has_moved(record)) else {
         return pending().await;
     };
     while !matches!(*member.agent.session_state().borrow(), SessionState::Open { .. }) {
         if ask_original(node, &*member.ports, &record).await.is_some() {
-            return Verdict::Refused;
+            return MachineVerdict::Refused;
         }
         sleep(UNDECIDED_PAUSE).await;
     }
-    Verdict::Moved
+    MachineVerdict::Moved
 }
 
 /// Records that the node is at the machine's present address. Without that, it only asks again.
 pub(super) fn note_address(node: &Context, record: &mut NodeRecord) {
-    record.local_addr = node.machine.local_address(record.advertise);
+    record.local_addr = node.local_address(record.advertise);
     if let Err(err) = record.save(&node.options.data_root) {
         tracing::warn!(err = %chain(&err), "failed to record the new address of this machine");
     }
@@ -149,10 +146,10 @@ pub(super) async fn let_in(
     mut record: NodeRecord,
     addr: IpAddr,
 ) -> Result<(), LifecycleError> {
-    if record.has_moved(&*node.machine) {
+    if node.has_moved(&record) {
         record.advertise.set_ip(addr);
         record.data_path_addr = None;
-        record.local_addr = node.machine.local_address(record.advertise);
+        record.local_addr = node.local_address(record.advertise);
     }
     record.mark = None;
     record.save(&node.options.data_root)?;
@@ -191,7 +188,7 @@ async fn ask_original(node: &Context, ports: &dyn Ports, record: &NodeRecord) ->
     let calls = ports.calls();
     let asked = call(&*calls, record.advertise, expect, Method::Boot, &(), ANSWER_DEADLINE);
     let boot: BootId = asked.await.ok()?;
-    (boot != node.machine.boot()).then_some(Admission::Refused)
+    (boot != node.options.boot).then_some(Admission::Refused)
 }
 
 /// Asks all known managers at once. Only the leader answers.
@@ -204,7 +201,7 @@ pub(super) async fn ask_leader(
     let disk = node.machine.agent_disk(&node.files.agent_folder());
     let known = AgentRecord::load(&*disk).await.unwrap_or_default().managers;
     let managers = [&known, &record.managers].into_iter().find(|list| !list.is_empty())?;
-    let request = AdmitMachine { boot: node.machine.boot(), mark: record.mark, is_leaving };
+    let request = AdmitMachine { boot: node.options.boot, mark: record.mark, is_leaving };
     let calls = ports.calls();
     let mut asked = Vec::new();
     for peer in managers {

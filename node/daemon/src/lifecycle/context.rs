@@ -1,9 +1,11 @@
 //! The values that all transitions and loops of a node share.
 
 use super::files::NodeFiles;
+use super::record::NodeRecord;
 use super::state::SharedState;
 use crate::machine::Machine;
 use crate::options::NodeOptions;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::{Mutex, Notify};
 
@@ -20,4 +22,16 @@ pub(super) struct Context {
     pub(super) role_turn: Mutex<()>,
     /// Asks the role loop to release `role_turn`.
     pub(super) role_turn_wanted: Notify,
+}
+
+impl Context {
+    /// See [`crate::Ports::local_address`]. `None` while the ports are closed.
+    pub(super) fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr> {
+        self.state.get().ports()?.local_address(advertised)
+    }
+
+    /// Whether the machine has another address than the node had. It may then be a clone.
+    pub(super) fn has_moved(&self, record: &NodeRecord) -> bool {
+        self.local_address(record.advertise) != record.local_addr.or(Some(record.advertise.ip()))
+    }
 }

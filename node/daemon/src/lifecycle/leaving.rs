@@ -42,7 +42,7 @@ pub(super) async fn stays_manager(node: &Context, member: &Member) -> bool {
 pub(super) async fn empty(node: &Context, member: &Member) {
     // A clone that has no verdict yet would drain its original.
     let record = NodeRecord::load(&node.options.data_root).ok().flatten();
-    let may_be_clone = record.is_some_and(|record| record.has_moved(&*node.machine))
+    let may_be_clone = record.is_some_and(|record| node.has_moved(&record))
         && *member.agent.session_state().borrow() == SessionState::Searching;
     let drains = !may_be_clone && ask(member, LeaveRequest::Drain).await;
     if drains {

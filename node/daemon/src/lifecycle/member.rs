@@ -49,7 +49,7 @@ pub(super) fn open_ports(
         identity: IdentityHandle::new(identity),
         control: Arc::new(ControlHandler {
             state: node.state.clone(),
-            boot: node.machine.boot(),
+            boot: node.options.boot,
             ordinary: Handle::current(),
         }),
         managers: node.state.known_managers(),
@@ -88,7 +88,7 @@ pub(super) async fn start(
     overlay.describe(&mut description).await;
     let folder = node.files.agent_folder();
     let saved = SavedNetwork::new(|name| machine.network_disk(&folder, name))
-        .withheld(record.has_moved(&**machine));
+        .withheld(node.has_moved(&record));
     let agent = Agent::start(AgentOptions {
         connector: ports.calls(),
         seeds: record.managers.clone(),
@@ -194,7 +194,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         is_shutting_down: false,
         trust: Some(identity.trust().clone()),
         corrections: Vec::new(),
-        boot: Some(node.machine.boot()),
+        boot: Some(node.options.boot),
         volumes: VolumeSupport {
             btrfs: node.machine.btrfs_support(),
             plugins: Vec::new(),

@@ -1,7 +1,6 @@
 //! The membership data that the daemon stores besides its certificate: addresses, and managers to
 //! try first.
 
-use crate::machine::Machine;
 use serde::{Deserialize, Serialize};
 use shoal_agent::FileDisk;
 use shoal_atomic_file::{Durability, state};
@@ -81,11 +80,6 @@ impl NodeRecord {
             local_addr: None,
             mark: None,
         }
-    }
-
-    /// Whether the machine has another address than the node had. It may then be a clone.
-    pub(crate) fn has_moved(&self, machine: &dyn Machine) -> bool {
-        machine.local_address(self.advertise) != self.local_addr.or(Some(self.advertise.ip()))
     }
 
     /// The bulk port's public address. If it is the port after the control port, the same is

@@ -98,6 +98,14 @@ impl State {
         }
     }
 
+    pub(super) fn ports(&self) -> Option<&Arc<dyn Ports>> {
+        match self {
+            Self::Starting(ports, _) | Self::KeptOut(ports, _) => Some(ports),
+            Self::Active(member, _) => Some(&member.ports),
+            Self::Alone | Self::Pending | Self::Stranded(_) | Self::Locked => None,
+        }
+    }
+
     pub(super) fn role(&self) -> &Role {
         match self {
             Self::Starting(_, role) | Self::Active(_, role) => role,

@@ -1,7 +1,7 @@
 //! Found, join, resume and leave. The caller runs one at a time.
 
 use super::address::{self, CONTROL_PORT};
-use super::clones::{self, Verdict};
+use super::clones::{self, MachineVerdict};
 use super::context::Context;
 use super::error::LifecycleError;
 use super::record::{NodeRecord, RecordError};
@@ -67,18 +67,20 @@ async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<
 }
 
 /// Acts on a verdict about this machine, unless it has left meanwhile. [`resume`] must follow.
-pub(super) async fn obey(node: &Context, verdict: Verdict) {
+pub(super) async fn obey(node: &Context, verdict: MachineVerdict) {
     let is_active = node.state.get().member().is_some();
     let is_kept_out = matches!(*node.state.get(), State::KeptOut(..));
     let outcome = match (verdict, NodeRecord::load(&node.options.data_root)) {
-        (Verdict::Moved, Ok(Some(mut record))) => return clones::note_address(node, &mut record),
-        (Verdict::Refused, Ok(Some(record))) if is_active => {
-            clones::keep_out(node, record, node.machine.boot()).await
+        (MachineVerdict::Moved, Ok(Some(mut record))) => {
+            return clones::note_address(node, &mut record);
         }
-        (Verdict::Chosen(addr), Ok(Some(record))) if is_kept_out => {
+        (MachineVerdict::Refused, Ok(Some(record))) if is_active => {
+            clones::keep_out(node, record, node.options.boot).await
+        }
+        (MachineVerdict::Chosen(addr), Ok(Some(record))) if is_kept_out => {
             clones::let_in(node, record, addr).await
         }
-        (Verdict::Refused | Verdict::Chosen(_), Err(err)) => Err(err.into()),
+        (MachineVerdict::Refused | MachineVerdict::Chosen(_), Err(err)) => Err(err.into()),
         _ => Ok(()),
     };
     if let Err(error) = outcome {

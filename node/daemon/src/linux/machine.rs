@@ -14,18 +14,16 @@ use shoal_agent::{AgentHandle, EngineRuntime, TaskRuntime};
 use shoal_engine::EngineHandle;
 use shoal_manager::manager::Host;
 use shoal_model::error::chain;
-use shoal_model::id::BootId;
 use shoal_model::node::DiskShortage;
 use shoal_model::volume::{BtrfsSupport, Programs};
 use shoal_model::{NodeId, Resources};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle};
 use shoal_volumes::{Link, VolumeSupervisor};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(crate) struct LinuxMachine {
-    pub(crate) boot: BootId,
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
     pub(crate) volume_supervisor: VolumeSupervisor,
@@ -34,15 +32,6 @@ pub(crate) struct LinuxMachine {
     pub(crate) disk: DiskWatch,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
     pub(crate) overlay: OverlaySettings,
-}
-
-impl LinuxMachine {
-    /// Reads the id of this boot. Machines without `/proc` all get the same, and pass for one.
-    pub(crate) fn read_boot() -> BootId {
-        let name = shoal_engine::boot_name().unwrap_or_default();
-        let digest = shoal_transport::ca::sha256(name.as_bytes());
-        BootId::from_bits(u128::from_be_bytes(std::array::from_fn(|index| digest[index])))
-    }
 }
 
 #[async_trait]
@@ -77,14 +66,6 @@ impl Machine for LinuxMachine {
     async fn remove_overlay(&self) -> bool {
         self.proxy.stop().await;
         self.overlay.remove(&self.engine).await
-    }
-
-    fn boot(&self) -> BootId {
-        self.boot
-    }
-
-    fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr> {
-        crate::lifecycle::local_address(advertised)
     }
 
     fn disk_shortage(&self) -> tokio::sync::watch::Receiver<Option<DiskShortage>> {

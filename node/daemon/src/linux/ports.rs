@@ -8,7 +8,7 @@ use shoal_agent::images::{Link, Spread};
 use shoal_raft::{Placement, RaftRuntime};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle, RpcHandler};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -108,6 +108,10 @@ impl QuicPorts {
 impl Ports for QuicPorts {
     fn identity(&self) -> &IdentityHandle {
         self.control.identity()
+    }
+
+    fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr> {
+        crate::lifecycle::local_address(advertised)
     }
 
     fn control(&self) -> Arc<dyn Connector> {

@@ -6,6 +6,7 @@ use shoal_api::{InitOptions, JoinOptions, LocalState};
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ControlRequest;
 use shoal_model::control::request::UpdateNode;
+use shoal_model::id::BootId;
 use shoal_model::{Availability, NodeId, NodeRole, NodeSpec};
 use shoal_store::State;
 use std::net::SocketAddr;
@@ -33,6 +34,7 @@ impl Host {
 
     pub(super) fn open(root: TempDir, addr: SocketAddr) -> Self {
         let options = NodeOptions {
+            boot: BootId::MIN,
             data_root: root.path().to_owned(),
             listen: addr,
             advertise: None,

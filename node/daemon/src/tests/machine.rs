@@ -7,13 +7,11 @@ use parking_lot::Mutex;
 use shoal_agent::runtime::{ContainerChange, Found, Health, Running};
 use shoal_agent::{AgentHandle, NetworkSink, RuntimeError, TaskRuntime};
 use shoal_model::cluster::Redacted;
-use shoal_model::id::BootId;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{ContainerId, NodeDescription, Resources, Task};
 use shoal_raft::{Disk, DiskFile, RealDisk};
 use shoal_transport::Connector;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -46,14 +44,6 @@ impl TestMachine {
 
 #[async_trait]
 impl Machine for TestMachine {
-    fn boot(&self) -> BootId {
-        BootId::MIN
-    }
-
-    fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr> {
-        Some(advertised.ip())
-    }
-
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError> {
         self.step();
         let bulk = options.control.clone();
