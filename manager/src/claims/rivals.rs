@@ -3,7 +3,7 @@
 use super::description::NODE_HOSTNAME_BYTES_MAX;
 use shoal_model::spec::MountKind;
 use shoal_model::{Node, NodeDescription, NodeId, Service, Timestamp};
-use shoal_store::{State, check_properties, key_holder, name_holder};
+use shoal_store::{State, cut_off_from_its_data, key_holder, name_holder, substitute_suffix};
 
 /// Takes out of a bounded description of `node` what belongs to other nodes, and says so in its
 /// `corrections`. `addr` is where the node's session comes from.
@@ -50,9 +50,9 @@ pub(crate) fn yield_to_rivals(
 
 /// The name of a node whose host name is taken: `debian-` and the beginning of its id.
 fn substitute(wanted: &str, node_id: NodeId) -> String {
-    const ID_CHARS: usize = 8;
-    let end = wanted.floor_char_boundary(NODE_HOSTNAME_BYTES_MAX - ID_CHARS - 1);
-    format!("{}-{:.ID_CHARS$}", &wanted[..end], node_id.to_string())
+    let suffix = substitute_suffix(node_id);
+    let end = wanted.floor_char_boundary(NODE_HOSTNAME_BYTES_MAX - suffix.len());
+    format!("{}{suffix}", &wanted[..end])
 }
 
 /// Whether tasks of the service would move, or get other data, if the node called `name` were
@@ -69,24 +69,6 @@ fn relies_on(service: &Service, name: &str) -> bool {
         .iter()
         .any(|constraint| constraint.to_ascii_lowercase().contains(&name))
         || sources.any(|source| source.contains(".Node.Hostname"))
-}
-
-/// A service that has data on the node, or on the way there, and that could no longer run there if
-/// the node had this description. `node.hostname != NAME` holds for the substitute of that name.
-fn cut_off_from_its_data<'a>(
-    state: &'a State,
-    node: &Node,
-    description: &NodeDescription,
-) -> Option<&'a Service> {
-    let renamed = Node { description: Some(description.clone()), ..node.clone() };
-    let volumes = state.volumes_concerning(node.id).filter(|volume| {
-        let target = volume.status.operation.as_ref().map(|operation| operation.target);
-        volume.node_id == node.id || target == Some(node.id)
-    });
-    volumes.flat_map(|volume| state.volume_claimants(volume)).find_map(|(service, task)| {
-        let may_run_on = |node| check_properties(task, node).is_ok();
-        (may_run_on(node) && !may_run_on(&renamed)).then_some(service)
-    })
 }
 
 fn yield_keys(state: &State, node: &Node, description: &mut NodeDescription) {
@@ -112,6 +94,7 @@ fn yield_keys(state: &State, node: &Node, description: &mut NodeDescription) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_model::command::{Command, StoreAction};
     use shoal_model::volume::SlotKey;
     use shoal_model::{ServiceId, Task, TaskId, Volume, VolumeId, testing};
     use shoal_store::Entity;
@@ -125,9 +108,33 @@ mod tests {
         assert_eq!(next_name("node.hostname!=other", NODE), "edge");
     }
 
+    #[test]
+    fn a_name_that_was_granted_just_before_the_data_came_is_not_stored() {
+        for (holder, stored) in
+            [(NODE, substitute("edge", NODE)), (NodeId::from_bits(2), "edge".to_owned())]
+        {
+            let (mut state, node) = with_substitute("node.hostname!=edge", holder);
+            let description = Some(named("edge".to_owned()).into());
+            let report =
+                StoreAction::SetNodeStatus { node_id: NODE, status: node.status, description };
+            let actions = vec![StoreAction::RaiseFeatureLevel(shoal_model::level::V0_3), report];
+            state.apply(1, &Command { time: Timestamp(0), author: None, actions });
+            assert_eq!(state.node(NODE).unwrap().description.as_ref().unwrap().hostname, stored);
+        }
+    }
+
+    fn named(hostname: String) -> NodeDescription {
+        NodeDescription { hostname, ..NodeDescription::default() }
+    }
+
     /// The name of a node that has had a substitute for `edge`, now that this name is free.
     fn next_name(constraint: &str, holder: NodeId) -> String {
-        let named = |hostname| NodeDescription { hostname, ..NodeDescription::default() };
+        let (state, node) = with_substitute(constraint, holder);
+        yield_to_rivals(&state, &node, (named("edge".to_owned()), ""), Timestamp(0)).hostname
+    }
+
+    /// A node with a substitute for `edge`, and a database whose volume is on `holder`.
+    fn with_substitute(constraint: &str, holder: NodeId) -> (State, Node) {
         let description = Some(named(substitute("edge", NODE)));
         let node = Node { description, ..testing::ready_node(NODE) };
         let mut spec = testing::mounting("db", &[("data", "/data")]);
@@ -142,6 +149,6 @@ mod tests {
             Entity::Task(task.into()),
             Entity::Volume(volume.into()),
         ]);
-        yield_to_rivals(&state, &node, (named("edge".to_owned()), ""), Timestamp(0)).hostname
+        (state, node)
     }
 }

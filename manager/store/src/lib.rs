@@ -65,7 +65,7 @@ pub use handle::{Batch, ChangeBatch, Store, WatchItem, Watcher};
 pub use indexes::NodeUsage;
 pub use invariants::{Violation, check_invariants};
 pub use networks::{clash, is_reserved, share_address};
-pub use nodes::{key_holder, name_holder, role_now};
+pub use nodes::{cut_off_from_its_data, key_holder, name_holder, role_now, substitute_suffix};
 pub use removals::Subject;
 pub use repositories::RepositoryError;
 pub use routes::Route;

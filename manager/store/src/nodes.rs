@@ -1,9 +1,10 @@
 //! Rules about the role of a node, and about what only one node may have.
 
+use super::fit::check_properties;
 use super::state::State;
 use shoal_model::id::bits_with_prefix;
 use shoal_model::network::WireGuardDescription;
-use shoal_model::{Node, NodeDescription, NodeId, NodeRole, Timestamp};
+use shoal_model::{Node, NodeDescription, NodeId, NodeRole, Service, Timestamp, level};
 use std::time::Duration;
 
 /// For this long after its join, a node may be the machine of another node that was reinstalled or
@@ -82,6 +83,37 @@ pub(crate) fn takes_from_others(
     let keys = description.wireguard.iter().flat_map(|it| [Some(it.public_key), it.next_key]);
     keys.flatten().any(|key| key_holder(state, node, key).is_some())
         || name_holder(state, node, (&description.hostname, addr), now).is_some()
+}
+
+/// What is appended to the host name of a node while another node has that name.
+pub fn substitute_suffix(node_id: NodeId) -> String {
+    format!("-{:.8}", node_id.to_string())
+}
+
+/// Whether `description` ends the node's substitute name, and so bars a service from its data.
+pub(crate) fn strands_data(state: &State, node: &Node, description: &NodeDescription) -> bool {
+    let substitute = description.hostname.clone() + &substitute_suffix(node.id);
+    state.feature_level() >= level::V0_3
+        && node.description.as_ref().is_some_and(|before| before.hostname == substitute)
+        && cut_off_from_its_data(state, node, description).is_some()
+}
+
+/// A service that has data on the node, or on the way there, and that could no longer run there if
+/// the node had this description. `node.hostname != NAME` holds for the substitute of that name.
+pub fn cut_off_from_its_data<'a>(
+    state: &'a State,
+    node: &Node,
+    description: &NodeDescription,
+) -> Option<&'a Service> {
+    let renamed = Node { description: Some(description.clone()), ..node.clone() };
+    let volumes = state.volumes_concerning(node.id).filter(|volume| {
+        let target = volume.status.operation.as_ref().map(|operation| operation.target);
+        volume.node_id == node.id || target == Some(node.id)
+    });
+    volumes.flat_map(|volume| state.volume_claimants(volume)).find_map(|(service, task)| {
+        let may_run_on = |node| check_properties(task, node).is_ok();
+        (may_run_on(node) && !may_run_on(&renamed)).then_some(service)
+    })
 }
 
 fn wireguard(node: &Node) -> Option<&WireGuardDescription> {

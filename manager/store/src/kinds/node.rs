@@ -3,7 +3,7 @@
 
 use crate::bounds::{self, NODE_SPEC_BYTES_MAX};
 use crate::indexes::Indexes;
-use crate::nodes::takes_from_others;
+use crate::nodes::{strands_data, takes_from_others};
 use crate::rules::{Rules, invalid, within};
 use crate::state::State;
 use crate::table::{Indexed, Name};
@@ -120,12 +120,15 @@ impl Transaction<'_> {
         status: &NodeStatus,
         description: Option<&NodeDescription>,
     ) {
-        // The dispatcher checks this too, but two nodes may report at the same time. The later one
-        // is then checked again.
+        // The dispatcher checks this too, but another node's report or a task's assignment may have
+        // come in between. A report that is refused here is checked again.
         let is_refused = |description: &NodeDescription| {
             let claim = (description, status.addr.as_str());
             let node = self.state.node(id);
-            node.is_some_and(|node| takes_from_others(self.state, node, claim, self.time))
+            node.is_some_and(|node| {
+                takes_from_others(self.state, node, claim, self.time)
+                    || strands_data(self.state, node, description)
+            })
         };
         let description = description.filter(|description| !is_refused(description));
         self.change(id, |node: &mut Node| {
