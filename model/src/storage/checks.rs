@@ -4,7 +4,8 @@ use super::ledger::Inventory;
 use super::policy::{CHECK_EVERY_DEFAULT, CLUSTER_VERIFY_EVERY_DEFAULT};
 use crate::codec::Added;
 use crate::error::ReportedError;
-use crate::{OperationId, Timestamp};
+use crate::id::BootId;
+use crate::{NodeId, OperationId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -26,6 +27,20 @@ pub struct Checks {
     pub last: Option<CheckRecord>,
     /// A later check that has come to none.
     pub last_failure: Option<Attempt>,
+    #[serde(default, with = "Added::<10, 315>")]
+    pub after_boot: Option<Box<BootCheck>>,
+}
+
+/// The check that follows each boot of a volume's holder, whose disk may have been put back. It
+/// only compares the repository with the ledger, and comes to no verdict about damage.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BootCheck {
+    pub node_id: NodeId,
+    pub boot: BootId,
+    /// Zero once an attempt has worked.
+    pub attempts_left: u8,
+    /// The last attempt, and when it began.
+    pub attempt: Option<(OperationId, Timestamp)>,
 }
 
 /// A check that has come to a verdict.
@@ -133,6 +148,12 @@ impl Checks {
         [self.wanted, last, failed].contains(&Some(id))
     }
 
+    /// Whether the check that is wanted is a [`BootCheck`].
+    pub fn only_compares(&self) -> bool {
+        let attempt = self.after_boot.as_ref().and_then(|check| check.attempt);
+        attempt.is_some_and(|(id, _)| self.wanted == Some(id))
+    }
+
     /// Notes the end of a check.
     pub fn end(
         &mut self,
@@ -140,7 +161,14 @@ impl Checks {
         outcome: Result<CheckVerdict, ReportedError>,
         at: Timestamp,
     ) {
+        let only_compares = self.only_compares();
         self.wanted.take_if(|wanted| *wanted == id);
+        if let Some(check) = self.after_boot.as_mut().filter(|_| outcome.is_ok()) {
+            check.attempts_left = 0;
+        }
+        if only_compares {
+            return;
+        }
         self.last_failure = None;
         match outcome {
             Ok(verdict) => self.last = Some(CheckRecord { id, at, verdict }),

@@ -29,6 +29,7 @@ shoal swarm backup
 forgotten=$(volume db '{{.LastBackup.Snapshot}}' | cut -c-8)
 put_back manager1
 soon is 1/1 replicas db
+soon is db:warning flagged backups_unknown
 has "$forgotten" shoal volume backup db
 has 'does not remember' shoal swarm backup
 is '2 2' counts

@@ -3,9 +3,9 @@
 
 use super::backups::{is_possible, outcome};
 use super::inputs::Inputs;
-use shoal_model::volume::checks::{CheckRecord, Checks};
+use shoal_model::volume::checks::{BootCheck, CheckRecord, Checks};
 use shoal_model::volume::place::{RepositoryLocation, is_same_place};
-use shoal_model::{Timestamp, Volume, level};
+use shoal_model::{OperationId, Timestamp, Volume, level};
 use shoal_rules::Pass;
 use shoal_store::State;
 use std::time::Duration;
@@ -15,6 +15,10 @@ const TURN_PERIOD: Duration = Duration::from_secs(60);
 
 /// A verdict that is further ahead is from a clock that was wrong.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(3_600);
+
+/// A repository may be out of reach just after a boot. If it stays so, the next backup compares it.
+const BOOT_ATTEMPTS_MAX: u8 = 10;
+const BOOT_RETRY_PERIOD: Duration = Duration::from_secs(60);
 
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let policy = volume.policy.backup.as_ref();
@@ -26,6 +30,10 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
         if let Some(outcome) = outcome(inputs, volume, (id, reported), &policy.repository, pass) {
             volume.status.backups.end_check(id, outcome, inputs.now);
         }
+        return;
+    }
+    if let Some(id) = attempt_after_boot(inputs, volume, pass) {
+        volume.status.backups.checks.wanted = Some(id);
         return;
     }
     let others = sharers(inputs.state, volume);
@@ -42,6 +50,38 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
         return pass.wake_after(TURN_PERIOD);
     }
     volume.status.backups.checks.wanted = Some(inputs.new_id());
+}
+
+/// Follows the holder's boots, and returns the id of a [`BootCheck`] that is to begin now.
+fn attempt_after_boot(
+    inputs: &Inputs<'_>,
+    volume: &mut Volume,
+    pass: &mut Pass,
+) -> Option<OperationId> {
+    if inputs.state.feature_level() < level::V0_3 {
+        return None;
+    }
+    let node_id = volume.node_id;
+    let boot = inputs.state.node(node_id)?.description.as_ref()?.boot?;
+    let is_ready = is_possible(inputs, volume) && inputs.held(volume).is_some();
+    let stored = &mut volume.status.backups.checks.after_boot;
+    let earlier = stored.take_if(|check| (check.node_id, check.boot) != (node_id, boot));
+    let has_rebooted = earlier.is_some_and(|check| check.node_id == node_id);
+    let attempts_left = if has_rebooted { BOOT_ATTEMPTS_MAX } else { 0 };
+    let check = stored
+        .get_or_insert_with(|| Box::new(BootCheck { node_id, boot, attempts_left, attempt: None }));
+    if check.attempts_left == 0 || !is_ready {
+        return None;
+    }
+    let due = check.attempt.map_or(inputs.now, |(_, at)| at.plus(BOOT_RETRY_PERIOD));
+    if due > inputs.now {
+        pass.wake_after(due.since(inputs.now));
+        return None;
+    }
+    let id = inputs.new_id();
+    check.attempts_left -= 1;
+    check.attempt = Some((id, inputs.now));
+    Some(id)
 }
 
 /// The other volumes that are backed up to the same repository. Each node may have a folder of its

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use shoal_model::error::chain;
 use shoal_model::time::ClockWatch;
 use shoal_model::volume::Retention;
-use shoal_model::volume::checks::{CheckVerdict, REPAIR_ADVICE};
+use shoal_model::volume::checks::{CheckVerdict, REPAIR_ADVICE, Share};
 use shoal_model::volume::ledger::{
     Caveat, Hold, Inventory, Ledger, Maker, Seen, ShortId, Sighting,
 };
@@ -88,7 +88,13 @@ pub(crate) async fn check(
 ) -> Result<CheckVerdict> {
     // The list comes first. The ledger does not know the backups that begin during a long check.
     let listed = restic.snapshots(tag, true).await;
-    let verdict = restic.examine(&expected.backups.checks).await?;
+    let checks = &expected.backups.checks;
+    let verdict = if checks.only_compares() {
+        // The leader takes only the inventory from it.
+        CheckVerdict { share: Share::after(None, 0), damage: None, inventory: None }
+    } else {
+        restic.examine(checks).await?
+    };
     if verdict.damage.is_some() && listed.is_err() {
         return Ok(verdict);
     }

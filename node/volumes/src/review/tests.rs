@@ -2,7 +2,6 @@
 
 use super::*;
 use shoal_model::OperationId;
-use shoal_model::volume::checks::Share;
 use shoal_model::volume::status::BackupRecord;
 
 /// A repository, with a clock that each attempt advances.
