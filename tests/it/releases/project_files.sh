@@ -129,13 +129,17 @@ writing() {
     is 'two row' run_in wiki_app 'cat /motd /conf/pages'
     echo two >conf/settings
     refused 'has written `/conf/pages`, and would lose that' shoal deploy
+    cp -r conf renamed; git add renamed
+    sed 's|./conf:|./renamed:|' compose.yaml >renamed.yaml
+    refused 'the mount has another source now' shoal deploy -c renamed.yaml
+    echo 'x-paths: {./conf: data}' >>compose.yaml
+    refused 'wiki_dir-conf`, deploy, and scale them up again' shoal deploy
 
     # The way out that the refusal names.
     # shellcheck disable=SC2154 # The last check has set it.
     copy=$(grep -o 'files\.wiki-conf-[0-9a-f]*' <<<"$got")
     shoal svc scale wiki_app=0
     shoal volume adopt --node manager1 --from "$copy" wiki_dir-conf
-    echo 'x-paths: {./conf: data}' >>compose.yaml
     shoal deploy
     shoal svc scale wiki_app=1
     is 'one row' run_in wiki_app 'cat /conf/settings /conf/pages'

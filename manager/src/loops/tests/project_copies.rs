@@ -135,7 +135,8 @@ fn review_in_silence(world: &World, files: &str) -> Result<usize, String> {
         state: &world.state,
         stack: "shop",
         specs: vec![&item.service().unwrap().spec.task],
-        guarded_paths: &["./conf".to_owned()],
+        may_leave_writes: false,
+        guessed_paths: &["./conf".to_owned()],
         answers: &CopyAnswers::new(),
     };
     review.check().map(|warnings| warnings.len()).map_err(|failure| failure.error.message)
