@@ -171,13 +171,15 @@ fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestam
     // not known to run.
     let is_standby = |task: &Task| task.desired == TaskState::Ready;
     // The next run of a global job has no task on a node until the last run has stopped there.
-    let blocks_run = |task: &Task| {
+    let is_of_last_run = |task: &Task| task.of_job && task.spec_version < service.spec_version;
+    // Whoever scales to zero may go on to copy the data, so the last task has to have stopped.
+    let is_awaited = |task: &Task| {
         let is_node_up =
             task.node_id.and_then(|id| state.node(id)).is_some_and(|node| !node.is_down());
-        task.of_job && task.spec_version < service.spec_version && holds_node(task) && is_node_up
+        (is_of_last_run(task) || wanted.is_empty()) && holds_node(task) && is_node_up
     };
     let mut tasks = state.tasks_by_service(service.id);
-    if tasks.any(|task| is_standby(task) || blocks_run(task)) || !is_at_rest(state, service, now) {
+    if tasks.any(|task| is_standby(task) || is_awaited(task)) || !is_at_rest(state, service, now) {
         return Phase::Converging;
     }
     let lost: Vec<_> =

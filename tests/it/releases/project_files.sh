@@ -116,7 +116,7 @@ writing() {
     local server=$PWD/old copy
     in_project wiki
     mkdir conf; echo one >conf/settings; echo one >motd
-    echo "services: {app: {$idle, volumes: ['./conf:/conf', './motd:/motd'], deploy: {$quick}}}" >compose.yaml
+    echo "services: {app: {image: busybox, command: sleep 1000, stop_signal: SIGCONT, stop_grace_period: 3s, volumes: ['./conf:/conf', './motd:/motd'], deploy: {$quick}}}" >compose.yaml
     git init -q; git add -A
     shoal deploy
     run_in wiki_app 'echo row >/conf/pages; echo edited >/motd'
