@@ -96,6 +96,8 @@ pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> St
         format!("bring node `{node}` back, or make sure that it is off and {replacement}")
     } else if answers && !volume.status.awaits_data {
         format!("make node `{node}` able to run the task, or {replacement}")
+    } else if answers && volume.epoch == 1 {
+        format!("repeat `shoal volume adopt` if that has failed, or {replacement}")
     } else {
         replacement
     }

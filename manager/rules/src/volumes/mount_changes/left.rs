@@ -102,7 +102,11 @@ pub(super) fn holders(state: &State, name: &str) -> BTreeSet<NodeId> {
         Some(((start, _), (_, end))) => known.starts_with(start) && known.ends_with(end),
         None => known == name,
     };
-    state.volumes().filter(|volume| matches(&volume.name)).map(|volume| volume.node_id).collect()
+    // An adoption that has failed leaves a record without data.
+    let filled = state
+        .volumes()
+        .filter(|it| it.epoch > 1 || !it.status.awaits_data || it.status.operation.is_some());
+    filled.filter(|volume| matches(&volume.name)).map(|volume| volume.node_id).collect()
 }
 
 /// The folder of the project that the mount's volume stands for.
