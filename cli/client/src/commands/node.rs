@@ -107,7 +107,8 @@ async fn choose(client: &Client, node: &str, machine: String) -> Result<()> {
     client.v1(&CHOOSE_MACHINE, &[&resolved(client, node).await?]).body(&request).send().await?;
     eprintln!(
         "{node}: every machine but {} is kept out, and keeps its data. Switch it off, or make it a \
-         machine of its own with `shoal leave --force` there.",
+         machine of its own with `shoal leave --force` there. If the chosen one has older data than \
+         a standby copy, that service stays down, and `shoal status` asks which data you want.",
         request.machine
     );
     print(&format!("{node}\n"))
