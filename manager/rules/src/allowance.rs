@@ -1,7 +1,6 @@
 //! The changes of what stacks are allowed, and the warnings about them.
 
 use super::{Failure, allowance_users, validate};
-use shoal_model::Meta;
 use shoal_model::access::StackPattern;
 use shoal_model::access::allowance::{Allowance, Allowed, WayToRoot, bind_path};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
@@ -9,7 +8,9 @@ use shoal_model::control::request::ChangeAllowance;
 use shoal_model::id::AllowanceId;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack_images::check_pattern;
+use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::place::{RepositoryLocation, is_same_place};
+use shoal_model::{Meta, Secret};
 use shoal_store::State;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -50,6 +51,7 @@ pub fn change(
         refuse_nested_bind(&entry, others.iter().copied())?;
         refuse_readable_keys(state, &entry, &others)?;
         warnings.extend(warning(state, stacks, &entry));
+        warnings.extend(known_keys_warning(state, &entry));
         allowed.insert(entry);
         if allowed.len() > ENTRIES_MAX {
             return Err(Failure::precondition(format!(
@@ -83,6 +85,24 @@ pub fn change(
 /// Whether the entry lets a stack name this secret for its backups, without reading it.
 pub(crate) fn lends(entry: &Allowed, name: &str) -> bool {
     matches!(entry, Allowed::Backup { secret: Some(lent), .. } if lent == name)
+}
+
+/// Whether the secret has the same keys as the one that the entry lends.
+pub(crate) fn has_lent_keys(state: &State, entry: &Allowed, secret: &Secret) -> bool {
+    let Allowed::Backup { secret: Some(name), .. } = entry else { return false };
+    let keys = |secret: &Secret| Credentials::parse(&secret.newest.data.0).ok();
+    let lent = state.secret_by_name(SecretKind::Secret, name).and_then(keys);
+    secret.spec.kind == SecretKind::Secret && lent.is_some() && lent == keys(secret)
+}
+
+/// Names a stack's secret from which its deployers may know the keys that the entry lends.
+fn known_keys_warning(state: &State, entry: &Allowed) -> Option<String> {
+    let mut of_stacks = state.secrets().filter(|secret| secret.stack().is_some());
+    let name = &of_stacks.find(|secret| has_lent_keys(state, entry, secret))?.spec.name;
+    Some(format!(
+        "secret `{name}` has the same keys, and deployers could read it until now: if any has had \
+         access, replace the storage's key; after the next deployment, run `shoal secret rm {name}`"
+    ))
 }
 
 /// Whoever reads the keys of a repository can erase it, so a secret is either lent or readable.

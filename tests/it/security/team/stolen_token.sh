@@ -17,7 +17,8 @@ secrets:
   backup: {external: true, name: shop-backup}
 END
 echo RESTIC_PASSWORD=words | shoal secret create shop-backup -
-shoal stack allow shop --backup "$PWD/backups" --backup-secret shop-backup
+echo RESTIC_PASSWORD=words | shoal secret create --label com.docker.stack.namespace=shop shop_former -
+has 'secret rm shop_former' shoal stack allow shop --backup "$PWD/backups" --backup-secret shop-backup
 shoal stack allow 'shop*' --image busybox
 open_port
 invite thief --role deployer --stack 'shop*'
@@ -30,6 +31,7 @@ good=$(volume shop_data '{{.LastBackup.Snapshot}}')
 # The keys reach no task, no preview and no other server.
 echo 'services: {db: {secrets: [backup]}}' >loot.yaml
 refused 'opens backups' thief stack deploy -c compose.yaml -c loot.yaml shop
+refused 'opens backups' thief svc update --secret-add shop_former shop_db
 thief stack deploy --plan --expires 1h -c compose.yaml shop-pr
 refused 'permission denied' thief stack deploy --expires 1h -c compose.yaml -c loot.yaml shop-pr
 refused 'may not have backups' thief volume backup shop_data --to rest:http://127.0.0.1:9/

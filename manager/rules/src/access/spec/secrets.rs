@@ -2,7 +2,7 @@
 //! own.
 
 use super::check::Check;
-use crate::allowance::lends;
+use crate::allowance::{has_lent_keys, lends};
 use shoal_model::access::allowance::Allowed;
 use shoal_model::certificate::SECRET_LABEL;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
@@ -79,7 +79,9 @@ impl Check<'_> {
         if self.may_use_secret(kind, name) {
             return;
         }
-        if kind == SecretKind::Secret && self.allowed.iter().any(|entry| lends(entry, name)) {
+        let own = self.state.secret_by_name(kind, name).filter(|it| self.is_own(it.stack()));
+        let is_lent = kind == SecretKind::Secret && self.allowed.iter().any(|it| lends(it, name));
+        if is_lent || own.is_some_and(|own| self.is_copy_of_lent(own)) {
             self.refuse(field, format_args!("secret `{name}` opens backups, so no task gets it"));
         } else {
             let problem = format!("{kind} `{name}` is not the stack's to use");
@@ -110,6 +112,13 @@ impl Check<'_> {
         entries.any(|entry| lends(entry, name))
     }
 
+    /// Whether the secret had the keys of a repository when an admin lent them. Later secrets are
+    /// not compared, or a deployer could test its guesses of a password.
+    fn is_copy_of_lent(&self, secret: &Secret) -> bool {
+        let later = self.state.allowances().filter(|it| it.meta.version > secret.meta.version);
+        later.flat_map(|it| &it.allowed).any(|entry| has_lent_keys(self.state, entry, secret))
+    }
+
     /// An id must not lead to another secret than the name beside it.
     fn secret_id(&mut self, field: &str, id: SecretId, kind: SecretKind, name: &str) {
         let found = self.state.secret(id);
@@ -131,6 +140,7 @@ impl Check<'_> {
                 let has_duty = |secret: &Secret| {
                     secret.spec.labels.contains_key(SECRET_LABEL)
                         || state.floating_secret_user(secret).is_some()
+                        || self.is_copy_of_lent(secret)
                 };
                 backup.is_some_and(|policy| policy.repository.secret == name)
                     || self.is_lent(name)
