@@ -45,7 +45,11 @@ pub(super) fn differences(
         warning(Kind::BackupsUnknown, drilled(subject, found)).graded(Severity::Notice, true)
     });
     let missing = inventory.loss().map(|lost| warning(Kind::BackupsMissing, gone(subject, lost)));
-    [unknown.or(drill), missing]
+    let forgotten = inventory
+        .forgotten
+        .zip(argument)
+        .map(|(found, argument)| warning(Kind::BackupsUnknown, put_back(subject, found, argument)));
+    [unknown.or(forgotten).or(drill), missing]
 }
 
 fn unremembered(subject: &Protected<'_>, found: Sighting, argument: Option<&Sentence>) -> Sentence {
@@ -60,6 +64,18 @@ fn unremembered(subject: &Protected<'_>, found: Sighting, argument: Option<&Sent
         what = subject.what,
         found = Sentence::public(found.to_string()),
         restore,
+        newest = Sentence::public(found.newest.to_string()),
+        command = subject.command
+    )
+}
+
+fn put_back(subject: &Protected<'_>, found: Sighting, argument: &Sentence) -> Sentence {
+    sentence!(
+        "{what} was put back to a time before {found}; get that data with `shoal volume restore \
+         {argument} --snapshot {newest}` if you need it, and then run `{command} --accept`",
+        what = subject.what,
+        found = Sentence::public(found.to_string()),
+        argument,
         newest = Sentence::public(found.newest.to_string()),
         command = subject.command
     )

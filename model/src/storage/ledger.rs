@@ -46,6 +46,18 @@ pub struct Inventory {
     /// For a repository in a folder: the node that has made the last backup. Another node may see
     /// another folder at that path.
     pub folder_of: Option<NodeId>,
+    /// The last backup that the volume's holder has noted on its disk.
+    pub disk_note: Option<DiskNote>,
+    /// The cluster's own snapshots that are newer than that disk, which was put back. Only an
+    /// acceptance clears this.
+    pub forgotten: Option<Sighting>,
+}
+
+/// When a volume's data of one epoch was last backed up, by its holder's clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskNote {
+    pub epoch: u64,
+    pub at: Timestamp,
 }
 
 /// A snapshot in an [`Inventory`].
@@ -136,6 +148,10 @@ impl Ledger {
     pub fn accept(&mut self, until: Timestamp) {
         self.start_over(until);
         self.inventory.unknown.take_if(|unknown| unknown.newest_at <= until);
+        if self.inventory.forgotten.is_none_or(|forgotten| forgotten.newest_at <= until) {
+            self.inventory.forgotten = None;
+            self.inventory.disk_note = None;
+        }
     }
 
     /// Prepares for a repository that may have any of the backups up to `now`, or none. Unknown
@@ -182,6 +198,11 @@ impl Ledger {
 }
 
 impl Inventory {
+    /// The snapshots that may have newer data than the volume or the cluster itself.
+    pub fn unremembered(&self) -> Option<Sighting> {
+        self.unknown.into_iter().chain(self.forgotten).max_by_key(|found| found.newest_at)
+    }
+
     /// The missing snapshots, if there are any.
     pub fn loss(&self) -> Option<Sighting> {
         Sighting::of(self.missing.iter().map(|noted| (noted.at, noted.snapshot)))

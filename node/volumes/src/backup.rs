@@ -1,5 +1,6 @@
 //! Backups of volumes: making them. See docs/guides/backups.md.
 
+use crate::backup_note;
 use crate::capture::{self, Capture};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
@@ -12,6 +13,7 @@ use shoal_model::error::chain;
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::feed::VolumeOrder;
+use shoal_model::volume::ledger::DiskNote;
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::volume::{BackupPolicy, Repository, VolumeStatus};
 use shoal_model::{OperationId, Timestamp};
@@ -34,7 +36,7 @@ const CREATION_PERIOD: Duration = Duration::from_secs(3);
 
 /// Backs the volume up by its policy, together with its group, and removes the backups that it does
 /// not keep.
-pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBackup> {
+pub(crate) async fn make(context: &Context, home: &Path, id: OperationId) -> Result<MadeBackup> {
     let order = context.order.borrow().clone();
     let VolumeOrder { volume, backup_group: others, .. } = &order;
     let mut seat = context.rounds.join(id, volume, others);
@@ -48,7 +50,7 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
     let backup_tag = format!("{BACKUP}={id}");
     let is_repeated = others.iter().any(|other| other.has_backups)
         && !restic.snapshots(&format!("{id_tag},{backup_tag}"), false).await?.is_empty();
-    let expected = expected(context, &order, policy);
+    let expected = expected(context, home, &order, policy).await?;
     let mut review = Review::before_backup(&restic, &id_tag, expected).await;
     let restic = Arc::new(restic);
     let member = Member {
@@ -84,6 +86,7 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
     };
     if let Ok(made) = &mut made {
         review.add(made, &tags, at);
+        note(home, made, DiskNote { epoch: volume.epoch, at }).await;
     }
     let removal = receipt.hand_in(made.as_ref().ok().cloned(), review).await;
     let mut made = MadeBackup { split, lacks_earlier: begun.is_some(), ..made? };
@@ -95,19 +98,37 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
 }
 
 /// Checks the volume's repository.
-pub(crate) async fn check(context: &Context) -> Result<CheckVerdict> {
+pub(crate) async fn check(context: &Context, home: &Path) -> Result<CheckVerdict> {
     let order = context.order.borrow().clone();
     let (policy, restic) = open_own(context, &order)?;
-    review::check(&restic, &format!("{ID}={}", order.volume.id), expected(context, &order, policy))
-        .await
+    let expected = expected(context, home, &order, policy).await?;
+    review::check(&restic, &format!("{ID}={}", order.volume.id), expected).await
 }
 
-fn expected<'a>(context: &Context, order: &'a VolumeOrder, policy: &BackupPolicy) -> Expected<'a> {
-    Expected {
+async fn expected<'a>(
+    context: &Context,
+    home: &Path,
+    order: &'a VolumeOrder,
+    policy: &BackupPolicy,
+) -> Result<Expected<'a>> {
+    Ok(Expected {
         backups: &order.volume.status.backups,
         keep: policy.keep,
         hold: order.backup_hold,
         node_id: context.node_id,
+        on_disk: Some(DiskNote { epoch: order.volume.epoch, at: backup_note::read(home).await? }),
+    })
+}
+
+/// Notes a backup on the disk, and then in its report. A disk that was put back keeps its old note,
+/// so that this is found again if the report is lost.
+async fn note(home: &Path, made: &mut MadeBackup, note: DiskNote) {
+    let Some(found) = made.inventory.as_mut().filter(|found| found.forgotten.is_none()) else {
+        return;
+    };
+    match backup_note::write(home, note.at).await {
+        Ok(()) => found.disk_note = Some(note),
+        Err(err) => made.warn(&chain(&err)),
     }
 }
 

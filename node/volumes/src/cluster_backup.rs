@@ -80,6 +80,7 @@ impl<'a> Order<'a> {
             keep: self.policy.keep,
             hold: self.hold,
             node_id: self.node_id,
+            on_disk: None,
         }
     }
 }

@@ -131,10 +131,10 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
     };
     tokio::join!(
         context.follow(|order| Some(Guard::of(order)), |it| guard(context, it).boxed()),
-        context.follow(backup_wanted, |id| back_up(context, id).boxed()),
+        context.follow(backup_wanted, |id| back_up(context, &local, id).boxed()),
         moving::follow(context, &local).boxed(),
         images::tend(context, &local).boxed(),
-        context.follow(check_wanted, |id| check_repository(context, id).boxed()),
+        context.follow(check_wanted, |id| check_repository(context, &local, id).boxed()),
         measure(context, &local),
         settling::watch(context).boxed(),
     );
@@ -222,13 +222,13 @@ async fn guard(context: &Context, guard: Guard) {
     }
 }
 
-async fn back_up(context: &Context, id: OperationId) {
-    let made = backup::make(context, id).await.map_err(|err| ReportedError::of(&err));
+async fn back_up(context: &Context, local: &LocalVolume, id: OperationId) {
+    let made = backup::make(context, &local.home, id).await.map_err(|err| ReportedError::of(&err));
     context.report_held(|held| held.backup = Some((id, made)));
 }
 
-async fn check_repository(context: &Context, id: OperationId) {
-    let verdict = backup::check(context).await.map_err(|err| ReportedError::of(&err));
+async fn check_repository(context: &Context, local: &LocalVolume, id: OperationId) {
+    let verdict = backup::check(context, &local.home).await.map_err(|err| ReportedError::of(&err));
     context.report_held(|held| held.check = Some((id, verdict)));
 }
 

@@ -15,6 +15,7 @@
 //! * `backup` makes backups with the program restic (`restic`). `round` backs several volumes up as
 //!   of one instant. `review` compares the repository with the cluster's ledger, and says whether
 //!   any backup may be removed. `retention` then chooses them, with the help of `counts`.
+//!   `backup_note` is what the volume's own disk remembers of its backups.
 //!   `promise` keeps those whose time has not come.
 //! * `settling` tells the leader whether tasks take connections, which a first backup waits for.
 //! * `restore` reads the backups that the leader has chosen. `rehearsal` tests a backup by
@@ -37,6 +38,7 @@
 
 mod adoption;
 mod backup;
+mod backup_note;
 mod capture;
 pub mod cluster_backup;
 mod commands;

@@ -68,6 +68,8 @@ RULES = {
     "volume-stamp": (STAMP, rf"volumes/[^/]+/stamp\.{ID}\.[0-9]+"),
     # Without it the volume counts as put back, which `put_back.sh` tests.
     "volume-sent": (OTHER, rf"volumes/[^/]+/sent\.{ID}\.{ID}\.[0-9]+\.[0-9]+"),
+    # The same holds for this one, which `backups.sh` tests.
+    "volume-backed-up": (OTHER, r"volumes/[^/]+/backed-up\.[0-9]+"),
     "received": (STATE, "volumes/[^/]+/received"),
     "volume-content": (OTHER, rf"(volumes/[^/]+|copies/{ID}/{ID})/(_data/|fs/|btrfs\.img)"),
     "copy": (STATE, f"copies/{ID}/record"),

@@ -48,6 +48,11 @@ mod ci {
     }
 
     #[test]
+    fn root_a_worker_that_is_put_back_neither_thins_nor_hides_its_newer_backups() {
+        story(1, 1, "stale_holder");
+    }
+
+    #[test]
     fn root_a_backup_without_snapshots_is_of_one_moment_and_its_pause_is_bounded() {
         pauses(0, "moment");
     }

@@ -218,6 +218,27 @@ HOSTILE
     is "$before 1 1/1" eval "sums $dir; volume db '{{.Epoch}}'; replicas db"
 }
 
+# A holder without copies is put back, while its manager lives on.
+stale_holder() {
+    secret backup RESTIC_PASSWORD=$RESTIC_PASSWORD
+    holding db worker1
+    shoal volume backup db --to "$PWD/repository" --keep-last 1 --keep-all-for 0
+    snapshot worker1
+    echo new >"$(data worker1 db)/orders"
+    shoal volume backup db
+    local good
+    good=$(volume db '{{.LastBackup.Snapshot}}' | cut -c-8)
+    put_back worker1
+    soon refused "shoal volume restore db --snapshot $good" shoal status
+    has 'was put back' shoal volume backup db
+    refused "$good" shoal volume restore db
+    shoal volume restore db --snapshot "$good"
+    is new cat "$(data worker1 db)/orders"
+    shoal volume backup db --accept
+    is 1 lines ls repository/snapshots
+    soon shoal status
+}
+
 # Stops restic on a host in the middle of a command, and sets `pid` to its id there.
 catch() {
     # shellcheck disable=SC2329 # Another function runs it by its name.

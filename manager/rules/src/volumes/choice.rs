@@ -179,15 +179,15 @@ impl<'a> Candidates<'a> {
         let best = *self.acceptable(criteria).first().filter(|_| *criteria.pick != Pick::Known)?;
         shown.retain(|entry| {
             (entry.standing == SnapshotStanding::Unrecorded && entry.at > best.at)
-                || self.unremembered.contains(&entry.backup.snapshot)
+                || (*entry != best && self.unremembered.contains(&entry.backup.snapshot))
         });
         let reason = if shown.is_empty() {
             let lost = lost_backup(history, &best, criteria)?;
             let id = short(&lost.snapshot);
             format!("the repository lacks its last backup, {id} of {}", time(lost.at))
         } else if shown.iter().all(|entry| entry.at <= best.at) {
-            "the repository has backups that the cluster does not remember, and they may have \
-             newer data than its last one"
+            "a server was put back or cloned, so an earlier backup may have newer data than the \
+             last one"
                 .to_owned()
         } else {
             "the repository has newer backups with its id than the cluster knows it to have made"
@@ -277,12 +277,15 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// Whether the cluster has neither ordered nor accepted a snapshot with the volume's id. The list
-/// may be of an earlier repository, whose old snapshots the ledger knows nothing about.
+/// Whether the holder's disk has forgotten a snapshot, or the cluster has neither ordered nor
+/// accepted it. The list may be of an earlier repository, whose old snapshots the ledger lacks.
 fn is_unremembered(volume: &Volume, entry: &Judged<'_>) -> bool {
     let (Some(ledger), Some(seen)) = (&volume.status.backups.ledger, entry.backup.seen()) else {
         return false;
     };
+    if ledger.inventory.forgotten.is_some_and(|found| found.newest == seen.snapshot) {
+        return true;
+    }
     let was_found = ledger.inventory.unknown.is_some_and(|found| found.newest == seen.snapshot);
     entry.backup.volume_id == Some(volume.id)
         && (was_found || entry.standing == SnapshotStanding::Unrecorded)

@@ -52,7 +52,7 @@ pub fn accept(
 /// The maker of an unknown snapshot may have had a clock that was ahead.
 fn accept_all(backups: &mut Backups, now: Timestamp) {
     let ledger = backups.ledger_mut();
-    ledger.accept(ledger.inventory.unknown.map_or(now, |unknown| unknown.newest_at.max(now)));
+    ledger.accept(ledger.inventory.unremembered().map_or(now, |found| found.newest_at.max(now)));
 }
 
 /// Takes over what the lost cluster has made. A backup from after the restore shows that it is not

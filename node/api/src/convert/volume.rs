@@ -198,7 +198,7 @@ pub(crate) fn write_checks(backups: &Backups) -> wire::RepositoryChecks {
         last,
         failed,
         missing: inventory.and_then(Inventory::loss).map(|lost| lost.to_string()),
-        unknown: inventory.and_then(|found| found.unknown).map(|found| found.to_string()),
+        unknown: inventory.and_then(Inventory::unremembered).map(|found| found.to_string()),
     }
 }
 

@@ -14,7 +14,7 @@ use shoal_model::time::ClockWatch;
 use shoal_model::volume::Retention;
 use shoal_model::volume::checks::{CheckVerdict, REPAIR_ADVICE, Share};
 use shoal_model::volume::ledger::{
-    Caveat, Hold, Inventory, Ledger, Maker, Seen, ShortId, Sighting,
+    Caveat, DiskNote, Hold, Inventory, Ledger, Maker, Seen, ShortId, Sighting,
 };
 use shoal_model::volume::status::{Backups, MadeBackup};
 use shoal_model::{NodeId, Timestamp};
@@ -36,7 +36,7 @@ const PAUSE_AFTER_JUMP: Duration = Duration::from_secs(24 * 3600);
 static CLOCK: Mutex<ClockWatch> = Mutex::new(ClockWatch::new(CLOCK_ERROR_MAX));
 static FIRST_LOOK: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// What the leader says about the backups of one volume, or of the cluster's state.
+/// What is known about the backups of one volume, or of the cluster's state.
 #[derive(Clone, Copy)]
 pub(crate) struct Expected<'a> {
     pub(crate) backups: &'a Backups,
@@ -44,6 +44,8 @@ pub(crate) struct Expected<'a> {
     pub(crate) hold: Option<Hold>,
     /// The node that reads the repository.
     pub(crate) node_id: NodeId,
+    /// What that node's disk says about a volume.
+    pub(crate) on_disk: Option<DiskNote>,
 }
 
 /// Those backups as their repository lists them.
@@ -73,6 +75,8 @@ pub(crate) enum Obstacle {
     Cloned,
     #[error("the repository has {0} that this cluster does not remember: see `shoal status`")]
     Unknown(Sighting),
+    #[error("the volume was put back to a time before {0}: see `shoal status`")]
+    Forgotten(Sighting),
     /// Pruning would destroy the data of snapshots that can still be brought back.
     #[error("the repository lacks {0} that this cluster has made: see `shoal status`")]
     Missing(Sighting),
@@ -150,7 +154,20 @@ impl Review {
             let made_at = found.map(|snapshot| snapshot.at).unwrap_or_default();
             inventory.accepted_until = inventory.accepted_until.max(made_at);
         }
-        Self { ledger, keep, hold, is_damaged: backups.checks.damage().is_some(), listed }
+        let is_damaged = backups.checks.damage().is_some();
+        let mut review = Self { ledger, keep, hold, is_damaged, listed };
+        let forgotten = expected.on_disk.and_then(|on_disk| review.newer_than(on_disk));
+        review.ledger.inventory.forgotten = review.ledger.inventory.forgotten.or(forgotten);
+        review
+    }
+
+    /// The backups that the disk has made and no longer knows of. A move, a restore and a failover
+    /// begin a new epoch, whose data has made none.
+    fn newer_than(&self, on_disk: DiskNote) -> Option<Sighting> {
+        let noted = self.ledger.inventory.disk_note.filter(|noted| noted.epoch == on_disk.epoch)?;
+        let own = self.own().filter_map(seen);
+        let newer = own.filter(|seen| on_disk.at < seen.at && seen.at <= noted.at);
+        Sighting::of(newer.map(|seen| (seen.at, seen.snapshot)))
     }
 
     /// If another node may have made the last backups and none of them is here, each node is taken
@@ -177,7 +194,7 @@ impl Review {
         if let Some(Hold::Restored(at)) = self.hold {
             return Some(format!("{RESTORED}={}", at.rfc3339()));
         }
-        Some(format!("{DISPUTED}={}", self.inventory()?.unknown?.newest))
+        Some(format!("{DISPUTED}={}", self.inventory()?.unremembered()?.newest))
     }
 
     /// Adds the snapshot that was just made, and gives its report the new inventory.
@@ -201,6 +218,7 @@ impl Review {
         });
         let has_jumped = !self.keep.keeps_all() && is_clock_in_doubt();
         held.or(found.unknown.map(Obstacle::Unknown))
+            .or(found.forgotten.map(Obstacle::Forgotten))
             .or(found.loss().map(Obstacle::Missing))
             .or(has_jumped.then_some(Obstacle::ClockJumped))
     }

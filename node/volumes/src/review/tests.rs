@@ -17,6 +17,7 @@ struct Cluster {
     keep_last: u32,
     hold: Option<Hold>,
     holder: u128,
+    on_disk: Option<DiskNote>,
 }
 
 #[test]
@@ -37,6 +38,28 @@ fn a_server_that_was_put_back_removes_nothing_until_it_has_accepted_what_it_forg
     stale.backups.ledger_mut().accept(world.now());
     assert_eq!(world.back_up(&mut stale), None);
     assert_eq!(world.snapshots.len(), 2);
+}
+
+#[test]
+fn only_a_disk_that_is_behind_the_ledger_in_the_same_epoch_was_put_back() {
+    let note = |epoch, second| Some(DiskNote { epoch, at: Timestamp::from_seconds(second) });
+    for (case, noted, on_disk, expected) in [
+        ("a reboot", note(1, 3), note(1, 3), None),
+        ("a lost report", note(1, 2), note(1, 3), None),
+        ("an upgrade", None, note(1, 0), None),
+        ("a move, a restore or a failover", note(1, 3), note(2, 0), None),
+        ("put back", note(1, 3), note(1, 1), Some(2)),
+        ("put back to before any backup", note(1, 3), note(1, 0), Some(3)),
+    ] {
+        let (mut world, mut cluster) = World::with_backups(3, 3);
+        cluster.backups.ledger_mut().inventory.disk_note = noted;
+        cluster.on_disk = on_disk;
+        assert_eq!(world.back_up(&mut cluster).is_some(), expected.is_some(), "{case}");
+        let ledger = cluster.backups.ledger_mut();
+        assert_eq!(ledger.inventory.forgotten.map(|found| found.count), expected, "{case}");
+        ledger.accept(world.now());
+        assert_eq!(world.back_up(&mut cluster), None, "{case}");
+    }
 }
 
 #[test]
@@ -127,6 +150,7 @@ impl World {
             keep,
             hold: cluster.hold,
             node_id: NodeId::from_bits(cluster.holder),
+            on_disk: cluster.on_disk,
         };
         Review::new(expected, Ok(self.snapshots.clone()))
     }
