@@ -1,9 +1,9 @@
-//! The rule for a node that several machines claim to be.
+//! The rules for a node whose disk was booted on another machine.
 
 use super::inputs::{Finding, Inputs, listed};
-use shoal_model::Node;
 use shoal_model::clones::Choice;
-use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::condition::{Cause, ConditionKind as Kind, Severity, Subject};
+use shoal_model::{Node, NodeState};
 use shoal_rules::{arguments, clones};
 
 pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Option<Finding> {
@@ -29,4 +29,20 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Option<Finding> {
     let (first, _) = machines.first()?;
     let command = format!("shoal node choose {} {first}", arguments::node(inputs.state, node));
     Some(about.plain_warning(Kind::NodeCloned, &reason, &command).graded(Severity::Critical, true))
+}
+
+/// An only manager that finds its own node down runs, but not at the address that nodes call.
+pub(super) fn of_moved_manager(inputs: &Inputs<'_>, node: &Node) -> Option<Finding> {
+    let is_alone = matches!(inputs.memory.members.as_slice(), [only] if only.node_id == node.id);
+    let manager =
+        node.manager.as_ref().filter(|_| is_alone && node.status.state == NodeState::Down)?;
+    let about = inputs.about(Subject::Node(node.id), &node.display_name(), None);
+    let reason = format!(
+        "node `{}` runs, but does not answer at its address {}. If this machine has a new address, \
+         as a snapshot has, and the original stays off, let it take over with the data on its disk",
+        about.name,
+        manager.addr.ip()
+    );
+    let finding = about.plain_warning(Kind::NodeDown, &reason, "shoal init --force-new-cluster");
+    Some(finding.graded(Severity::Critical, true).caused_by(Some(Cause::NodeDown(node.id))))
 }

@@ -141,6 +141,9 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
         finding.caused_by(Some(Cause::NodeDown(node.id)))
     };
     let down = |how: &str, verb: &str| absent(how, &format!("shoal node {verb} {argument}"));
+    if let Some(finding) = clones::of_moved_manager(inputs, node) {
+        return vec![Some(finding), clones::of_node(inputs, node)];
+    }
     let meant = match node.status.state {
         NodeState::Ready | NodeState::Unknown => None,
         _ if node.status.message == NodeStatus::LEFT && node.spec.role == NodeRole::Manager => {

@@ -19,6 +19,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::NodeDown, Notice, _) => {
             "This is probably intended. The node runs no tasks, and any volumes on it are out of reach."
         }
+        (Kind::NodeDown, Critical, _) => {
+            "No node reaches the only manager, so nothing is deployed or backed up. The data on its disk is intact, and the machine need not be replaced."
+        }
         (Kind::NodeDown, ..) => {
             "Its tasks move to other nodes where they fit. Tasks whose volumes are on it wait until you start the machine or replace it with `shoal machine replace`, unless those volumes fail over."
         }

@@ -32,6 +32,11 @@ mod long {
     }
 
     #[test]
+    fn root_a_snapshot_of_the_only_manager_says_how_it_takes_over() {
+        story(1, 0, "manager_in_place");
+    }
+
+    #[test]
     fn root_a_snapshot_in_place_of_a_dead_worker_is_no_clone() {
         story(1, 1, "in_place");
     }

@@ -112,4 +112,14 @@ in_place() {
     soon serves manager1 old
 }
 
+manager_in_place() {
+    database_on manager1
+    host kill manager1
+    boot_beside manager1 copy
+    use copy
+    soon has 'does not answer at its address 10.99.0.1' flagged
+    shoal init --force-new-cluster
+    soon serves copy old
+}
+
 "$@"

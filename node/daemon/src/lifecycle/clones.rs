@@ -139,7 +139,7 @@ pub(super) async fn keep_out(
     Ok(())
 }
 
-/// Takes the mark off a machine that is kept out, which is then [`State::Pending`]. Others reach it
+/// Makes this machine the node, without a mark. It is then [`State::Pending`]. Others reach it
 /// at `addr`, unless it has the node's advertised address.
 pub(super) async fn let_in(
     node: &Context,

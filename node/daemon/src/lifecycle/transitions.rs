@@ -40,10 +40,22 @@ pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<No
     from_alone(node, try_init(node, options)).await
 }
 
-/// Starts a manager's clone that is kept out, if nobody is left who could choose it.
+/// Gives a manager's clone the place of an original that no longer answers. The clone is kept out,
+/// or is an only manager that has never met its original.
 async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<(), RpcError> {
     let state = node.state.get();
-    let State::KeptOut(ports, record) = &*state else { return Ok(()) };
+    let stored = NodeRecord::load(&node.options.data_root).ok().flatten();
+    let (ports, record) = match (&*state, &stored) {
+        (State::KeptOut(ports, record), _) => (ports, &**record),
+        (State::Active(member, Role::Manager(manager)), Some(record))
+            if node.has_moved(record)
+                && !manager.is_reached()
+                && manager.consensus().members().len() == 1 =>
+        {
+            (&member.ports, record)
+        }
+        _ => return Ok(()),
+    };
     if ports.identity().current().is_none_or(|own| own.role() != NodeRole::Manager) {
         return Err(kept_out());
     }
