@@ -38,6 +38,9 @@ pub const BYTES_MAX: u64 = 256 << 20;
 /// The most files and folders that one path may have.
 pub const ENTRIES_MAX: u64 = 200_000;
 
+/// These differ between two checkouts of one commit, and are never sent.
+pub const LEFT_OUT: [&str; 2] = [".git", ".DS_Store"];
+
 /// The most characters of a path that a name shows.
 const SHOWN_CHARS_MAX: usize = 80;
 /// The most bytes of the path in [`Written::InFolder`].

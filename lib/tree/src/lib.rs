@@ -21,6 +21,7 @@ pub mod budget;
 pub mod compression;
 pub mod disk;
 mod filter;
+pub mod fingerprint;
 pub mod local;
 mod names;
 mod pack;

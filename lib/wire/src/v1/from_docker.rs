@@ -96,6 +96,35 @@ objects! {
     pub struct SurveyRequest {
         /// The folders whose sizes are wanted.
         measure: Vec<String>,
+        /// What to take fingerprints of, by the id of the container.
+        compare: BTreeMap<String, WantedPrints>,
+    }
+
+    /// The files of a container that the stack would replace.
+    pub struct WantedPrints {
+        /// Paths on the node, each with the paths below it that are left out.
+        trees: BTreeMap<String, Vec<String>>,
+        /// The paths of secrets and configs in the container.
+        secrets: Vec<String>,
+    }
+
+    /// Hashes of what a container runs with.
+    pub struct Fingerprints {
+        /// Those of the files in each tree. A tree that is too large or can't be read is missing.
+        trees: BTreeMap<String, BTreeMap<String, String>>,
+        /// A secret that the container lacks is missing.
+        secrets: BTreeMap<String, String>,
+        /// Null if Docker no longer has the container.
+        process: Option<ProcessPrints>,
+        /// What its image would give it.
+        image: ProcessPrints,
+    }
+
+    /// Hashes of the arguments and the variables of a process.
+    pub struct ProcessPrints {
+        entrypoint: Vec<String>,
+        command: Vec<String>,
+        variables: BTreeMap<String, String>,
     }
 
     /// What one node's Docker has of a project, or had before it was stopped for the move.
@@ -120,6 +149,8 @@ objects! {
         handed_over: bool,
         /// The bytes in each folder that was to be measured.
         sizes: BTreeMap<String, u64>,
+        /// By the id of each container that was to be compared.
+        prints: BTreeMap<String, Fingerprints>,
         /// The room in Shoal's data root.
         free_bytes: u64,
     }

@@ -8,6 +8,7 @@ mod api;
 mod content;
 mod existing;
 mod objects;
+mod prints;
 mod project;
 mod question;
 mod requests;

@@ -37,6 +37,9 @@ answers! {
         hostname: String,
         image: String,
         labels: Labels,
+        entrypoint: Vec<String>,
+        cmd: Vec<String>,
+        env: Vec<String>,
         stop_signal: String,
         stop_timeout: Option<i64>,
     }
@@ -54,7 +57,7 @@ answers! {
     Volume { driver: String, mountpoint: String, options: Labels }
     SwarmFile { #[serde(rename = "ID")] id: String, spec: SwarmFileSpec }
     SwarmFileSpec { name: String, data: Base64 }
-    Image { id: String, size: u64, repo_digests: Vec<String> }
+    Image { id: String, size: u64, repo_digests: Vec<String>, config: ContainerConfig }
     Service { #[serde(rename = "ID")] id: String, spec: ServiceSpec }
     ServiceSpec { name: String, labels: Labels, task_template: TaskSpec }
     TaskSpec { container_spec: ContainerSpec }

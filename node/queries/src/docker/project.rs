@@ -1,11 +1,11 @@
 //! A project as Docker has it now, completed by what was saved before the move stopped it.
 
 use super::api::{Docker, DockerError, Result, decode, unless};
-use super::content;
 use super::objects::{
     DaemonInfo, FileReference, Image, Inspected, Listed, Mount, RestartPolicy, Service, SwarmFile,
     Task, is_task, service_of,
 };
+use super::{content, prints};
 use crate::json;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -49,7 +49,7 @@ pub(super) async fn survey(
     docker: Option<&Docker>,
     name: &str,
     saved: Option<Project>,
-    request: SurveyRequest,
+    mut request: SurveyRequest,
 ) -> Result<DockerSurvey> {
     let saved_in = saved.is_some().then(|| file_of(engine, name).display().to_string());
     let Some(docker) = docker else {
@@ -63,7 +63,12 @@ pub(super) async fn survey(
     }
     let mut strangers: Vec<Listed> = docker.get("/containers/json").await?;
     strangers.retain(|other| service_of(&other.labels, name).is_none());
+    let (mut prints, mut room) = (BTreeMap::new(), prints::LISTING_BYTES_MAX);
     for container in &mut project.containers {
+        if let Some(wanted) = request.compare.remove(&container.id) {
+            let taken = prints::take(docker, container, wanted, &mut room).await?;
+            prints.insert(container.id.clone(), taken);
+        }
         if engine.image_inspect(&container.image_id).is_err() {
             let image = docker.get::<Image>(&format!("/images/{}/json", container.image_id)).await;
             container.image_bytes = unless(StatusCode::NOT_FOUND, image)?.unwrap_or_default().size;
@@ -96,6 +101,7 @@ pub(super) async fn survey(
         saved_in,
         handed_over: project.is_handed_over,
         sizes,
+        prints,
         free_bytes,
         ..DockerSurvey::default()
     })

@@ -63,7 +63,7 @@ async fn inspect(docker: &Docker, container: &str) -> Result<Inspected> {
     docker.get(&format!("/containers/{}/json", segment(container)?)).await
 }
 
-async fn read_file(pid: u32, path: String) -> Result<Base64> {
+pub(super) async fn read_file(pid: u32, path: String) -> Result<Base64> {
     shoal_spawn::blocking(move || {
         let path = Path::new(&path);
         let read = shoal_tree::Root::open(Path::new(&format!("/proc/{pid}/root")))

@@ -28,9 +28,11 @@ services:
     image: only-in-docker
     command: sh /rows.sh
     restart: always
-    environment: [ENGINE]
+    working_dir: /$ENGINE
+    env_file: db.env
+    secrets: [password]
     networks: [edge]
-    volumes: [data:/data, ./uploads:/uploads, ./rows.sh:/rows.sh]
+    volumes: [data:/data, ./uploads:/uploads, ./rows.sh:/rows.sh, ./pages:/pages]
   web:
     image: only-in-docker
     command: sleep 1000
@@ -38,7 +40,12 @@ services:
     volumes: [/srv/media:/media]
 networks: {edge: {external: true}}
 volumes: {data: {}}
+secrets: {password: {file: password.txt}}
+x-paths: {./pages: files}
 END
+mkdir pages
+echo old | tee pages/index >password.txt
+printf '%s\n' KEY=hush SAME=1 SERVERS=1 >db.env
 cp -r . "$server"
 theirs network create edge
 ENGINE=docker real worker1 compose --project-directory "$server" up -d
@@ -53,6 +60,14 @@ shoal network create -d overlay edge
 has "worker1: copy $server/uploads" shoal deploy --from-docker --plan
 sed 's|only-in-docker|127.0.0.1:1/nowhere|' compose.yaml >wrong.yaml
 refused 'Docker runs no image' shoal deploy --from-docker -c wrong.yaml
+
+# Nor do files, secrets and variables that are not the server's, whatever their sizes.
+echo new | tee pages/index >password.txt
+printf '%s\n' KEY=hash SAME=1 >db.env
+theirs exec shop-db-1 touch /pages/upload
+refused "in \`index\`, \`upload\`." shoal deploy --from-docker
+got_has "in \`/run/secrets/password\`, variable \`KEY\`, variable \`SERVERS\`."
+cp -r "$server"/{pages,password.txt,db.env} .
 lacks last theirs logs shop-db-1
 
 # The database outlasts Docker's time limit, and only `web`, which ignores its signal, is killed.
@@ -69,6 +84,15 @@ no_match 'shop_db has ended' "$LAPTOP/log"
 is 'true always' their_db
 is '' shoal volume ls --cluster -q
 shoal network create -d overlay edge
+
+# A file is written while the database ends.
+begin_move
+theirs exec shop-db-1 sh -c 'echo end >/pages/index'
+let_end
+if wait $!; then fail 'the move has left a written file behind'; fi
+has "here, in \`index\`." cat "$LAPTOP/log"
+is 'true always' their_db
+cp -r "$server/pages" .
 
 for step in /shop/image '"save"' '"stop"'; do kill_at "$step" deploy --from-docker; done
 begin_move

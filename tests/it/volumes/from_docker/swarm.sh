@@ -27,7 +27,7 @@ services:
   db:
     image: busybox
     command: sh /rows
-    environment: [ENGINE]
+    working_dir: /$ENGINE
     networks: [host]
     secrets: [password]
     configs: [rows]

@@ -10,7 +10,7 @@ use shoal_wire::docker::bind_rule::BindData;
 use shoal_wire::docker::mount::{Mount, MountType};
 use shoal_wire::v1::from_docker::{DockerContainer, DockerMount, DockerSurvey, MountContent};
 use shoal_wire::v1::volume::Volume;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// What happens to the data of a project.
@@ -21,8 +21,6 @@ pub(super) struct DataPlan {
     pub(super) host_paths: Vec<UsedPath>,
     /// The volumes that mount a device.
     devices: Vec<UsedPath>,
-    /// What Docker's containers can write, and the files of the project replace.
-    pub(super) replaced: Vec<UsedPath>,
     /// A sentence for each piece of data that the stack would lack. They need the user's word.
     pub(super) left_behind: Vec<String>,
     pub(super) notes: BTreeSet<String>,
@@ -34,8 +32,6 @@ pub(super) struct UsedPath {
     pub(super) service: String,
     pub(super) node_id: String,
     pub(super) path: String,
-    /// The source of the stack's mount in its place.
-    successor: String,
 }
 
 /// A folder on a node that becomes a volume there.
@@ -177,13 +173,11 @@ impl DataPlan {
             service: service.name.clone(),
             node_id: node.node_id.clone(),
             path: theirs.source.clone(),
-            successor: ours.source.clone(),
         };
         let is_same = Path::new(&ours.source) == Path::new(&theirs.source);
         let is_filled = matches!(theirs.content, MountContent::Folder | MountContent::File);
         if ours.kind == Some(MountType::Image) {
             self.notes.insert(format!("{place}: the files on this computer take its place"));
-            self.replaced.extend(theirs.writable.then_some(used));
         } else if is_filled && !is_same && !ours.source.contains("{{") {
             self.left_behind.push(format!("{place}: the file mounts `{}` there", ours.source));
         } else {
@@ -210,29 +204,6 @@ impl DataPlan {
             "`{path}` is one set of data here, but Docker uses it on several machines. If it is shared \
              storage, give the mount `x-shared: true`. Otherwise stop the containers whose data you don't want"
         )))
-    }
-
-    /// A sentence for each of the project's paths that is larger on the server, where a container
-    /// has probably written to it. `local` has the name and the bytes of each, by its image.
-    pub(super) fn grown_files(
-        &self,
-        local: &BTreeMap<String, (String, u64)>,
-        measured: &[DockerSurvey],
-    ) -> BTreeSet<String> {
-        let grown = self.replaced.iter().filter_map(|used| {
-            let (name, bytes) = local.get(&used.successor)?;
-            let node = measured.iter().find(|node| node.node_id == used.node_id)?;
-            let inner = self.copies.iter().filter(|it| Path::new(&it.path).starts_with(&used.path));
-            let inner = inner.filter_map(|copy| node.sizes.get(&copy.path).copied());
-            (*node.sizes.get(&used.path)? > inner.fold(*bytes, u64::saturating_add)).then(|| {
-                format!(
-                    "{} on {} has more in it than `{name}` here. Fetch that, or for a folder write \
-                     `x-paths: {{{name}: data}}` to take a copy",
-                    used.path, node.node
-                )
-            })
-        });
-        grown.collect()
     }
 
     /// Leaves one folder for each volume: that of a running container, if there is one.

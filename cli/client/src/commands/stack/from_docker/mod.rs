@@ -6,6 +6,7 @@
 //! is the newest, and each attempt copies it afresh. After it, no attempt replaces a volume.
 
 mod data;
+mod differences;
 mod nodes;
 mod plan;
 #[cfg(test)]
@@ -21,10 +22,12 @@ use crate::commands::{filtered, print, until_interrupted};
 use crate::error::{CliError, Result};
 use crate::wait::{Changes, Look, retry, wait_until};
 use data::DataPlan;
+use differences::{Differences, LocalProject};
 use nodes::DockerNodes;
 use plan::MovePlan;
+use shoal_model::error::escaped;
 use shoal_wire::docker::task::{Task, TaskState};
-use shoal_wire::v1::from_docker::{DockerSurvey, MoveAction};
+use shoal_wire::v1::from_docker::{DockerSurvey, MoveAction, SurveyRequest};
 use shoal_wire::v1::stack::DeploymentState;
 use shoal_wire::v1::volume::{LIST, Volume};
 use std::io::IsTerminal as _;
@@ -42,7 +45,7 @@ pub(super) async fn move_in(
 ) -> Result<()> {
     let name = loaded.stack.name.clone();
     let nodes = DockerNodes { client, project: &name };
-    let surveys = nodes.survey(Vec::new()).await?;
+    let surveys = nodes.survey().await?;
     plan::check_project(&loaded.stack, &surveys)?;
     let was_handed_over = data::is_handed_over(&surveys);
     if has_moved_in(client, &name, was_handed_over).await? {
@@ -51,7 +54,7 @@ pub(super) async fn move_in(
         ));
     }
     let volumes = client.v1(&LIST, &[]).send().await?;
-    let plan = show_plan(&nodes, args, &loaded, &surveys, &volumes).await?;
+    let (plan, accepted) = show_plan(&nodes, args, &loaded, &surveys, &volumes).await?;
     let mut args = args.clone();
     // Only a command that waits can start Docker's containers again.
     args.wait.detach = Some(false);
@@ -72,7 +75,8 @@ pub(super) async fn move_in(
     builds::run(client, &args, &builds::due(client, &args, &loaded.stack.services).await?, &[])
         .await?;
     let moving = async {
-        until_interrupted(take_data(&nodes, &args, &mut loaded, &plan.data, &volumes)).await?;
+        let taking = take_data(&nodes, &args, &mut loaded, &plan.data, &accepted, &volumes);
+        until_interrupted(taking).await?;
         deploy(&args, loaded).await
     };
     // The error comes first, so that the last lines say what runs now.
@@ -97,7 +101,7 @@ pub(super) async fn move_in(
 /// `stack rm --back-to-docker`
 pub(super) async fn go_back(client: &Client, name: &str) -> Result<()> {
     let nodes = DockerNodes { client, project: name };
-    let surveys = nodes.survey(Vec::new()).await?;
+    let surveys = nodes.survey().await?;
     // A task on a silent node may still write, and Docker's containers there can't be started.
     if let Some(silent) = data::silent_nodes(&surveys).next() {
         return Err(CliError::Refused(format!("{silent}\nNothing was changed.")));
@@ -130,23 +134,26 @@ async fn has_moved_in(client: &Client, name: &str, was_handed_over: bool) -> Res
     Ok(versions.iter().any(|version| version.state == DeploymentState::Completed))
 }
 
-/// Prints what would be taken from Docker, and refuses what can't work.
+/// Prints what would be taken from Docker, and refuses what can't work. The user has accepted the
+/// differences that this returns.
 async fn show_plan(
     nodes: &DockerNodes<'_>,
     args: &DeployArgs,
     loaded: &Loaded,
     surveys: &[DockerSurvey],
     volumes: &[Volume],
-) -> Result<MovePlan> {
+) -> Result<(MovePlan, Differences)> {
     let stack = &loaded.stack;
     let plan = MovePlan {
         data: DataPlan::of(stack, surveys, volumes)?,
         images: plan::images(stack, surveys, args.build),
         secrets: plan::secrets(&nodes.missing_secrets(stack).await?, surveys)?,
     };
-    let folders = plan.data.copies.iter().map(|copy| copy.path.clone());
-    let folders = folders.chain(plan.data.replaced.iter().map(|used| used.path.clone())).collect();
-    let measured = nodes.survey(folders).await?;
+    let local = LocalProject { stack, sent: &loaded.paths.sent };
+    let measure = plan.data.copies.iter().map(|copy| copy.path.clone()).collect();
+    let measured =
+        nodes.examine(SurveyRequest { measure, compare: local.questions(surveys) }).await?;
+    let differences = local.compare(&measured);
     print(&plan.describe(stack, &measured))?;
     plan.check_room(&measured)?;
     if args.resolve_image != Resolve::Never {
@@ -157,10 +164,10 @@ async fn show_plan(
         found.retain(|data| plan.data.copies.iter().all(|copy| copy.volume != data.volume));
         let mut lacking = plan.data.left_behind.clone();
         lacking.extend(found.iter().filter(|data| !data.in_use).map(existing_data::describe));
-        lacking.extend(plan.data.grown_files(&loaded.paths.sizes, &measured));
+        lacking.extend(differences.beyond(&Differences::default()));
         existing_data::ask(args, &lacking)?;
     }
-    Ok(plan)
+    Ok((plan, differences))
 }
 
 /// Stops Docker's containers, and copies what they leave. A program may write its data only when
@@ -170,9 +177,10 @@ async fn take_data(
     args: &DeployArgs,
     loaded: &mut Loaded,
     shown: &DataPlan,
+    accepted: &Differences,
     volumes: &[Volume],
 ) -> Result<()> {
-    let before = nodes.survey(Vec::new()).await?;
+    let before = nodes.survey().await?;
     plan::check_project(&loaded.stack, &before)?;
     if !data::is_handed_over(&before) {
         nodes.step(&before, MoveAction::Save, &[]).await?;
@@ -181,11 +189,18 @@ async fn take_data(
             nodes.stop(&before, &services).await?;
         }
     }
-    let after = nodes.survey(Vec::new()).await?;
+    let local = LocalProject { stack: &loaded.stack, sent: &loaded.paths.sent };
+    let compare = local.questions(&before);
+    let after = nodes.examine(SurveyRequest { measure: Vec::new(), compare }).await?;
     let data = DataPlan::of(&loaded.stack, &after, volumes)?;
     data.check_against(shown, &after)?;
     plan::unclean_ends(&after).into_iter().for_each(warn);
-    for line in data.left_behind.iter().filter(|line| !shown.left_behind.contains(line)) {
+    let mut news = data.left_behind.clone();
+    news.retain(|line| !shown.left_behind.contains(line));
+    if !data::is_handed_over(&before) {
+        news.extend(local.compare(&after).beyond(accepted));
+    }
+    for line in news.iter().map(|line| escaped(line)) {
         if !args.wait.ignore_existing_data {
             return Err(CliError::Refused(format!(
                 "the stop has shown data that the stack would lack: {line}. Or add --ignore-existing-data"
@@ -207,7 +222,7 @@ async fn undo(nodes: &DockerNodes<'_>, before: &[Volume], data: &DataPlan) -> Re
     if !watch::status(client, project).await.is_err_and(|error| error.is_not_found()) {
         remove::remove(client, project, false).await?;
     }
-    let surveys = nodes.survey(Vec::new()).await?;
+    let surveys = nodes.survey().await?;
     data::silent_nodes(&surveys).for_each(warn);
     nodes.resume(&surveys).await?;
     eprintln!("No task had started, so Docker runs {project} again.");

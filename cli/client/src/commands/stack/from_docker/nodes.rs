@@ -32,8 +32,11 @@ pub(super) struct DockerNodes<'a> {
 }
 
 impl DockerNodes<'_> {
-    pub(super) async fn survey(&self, measure: Vec<String>) -> Result<Vec<DockerSurvey>> {
-        let request = SurveyRequest { measure };
+    pub(super) async fn survey(&self) -> Result<Vec<DockerSurvey>> {
+        self.examine(SurveyRequest::default()).await
+    }
+
+    pub(super) async fn examine(&self, request: SurveyRequest) -> Result<Vec<DockerSurvey>> {
         retry(self.client, || self.client.v1(&SURVEY, &[self.project]).body(&request).send()).await
     }
 

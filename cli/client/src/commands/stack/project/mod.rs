@@ -28,10 +28,17 @@ use survey::{Found, Survey};
 #[derive(Clone, Default)]
 pub(super) struct Paths {
     parcels: Vec<Parcel>,
-    /// The name and the bytes of each path that travels, by its image.
-    pub(super) sizes: BTreeMap<String, (String, u64)>,
+    /// Each path that travels, by its image. Only a move from Docker has them.
+    pub(super) sent: BTreeMap<String, SentPath>,
     /// A line for each path, and whether it is news for the stack.
     lines: Vec<(String, bool)>,
+}
+
+/// A path of the project, with the fingerprint of each file in it.
+#[derive(Clone)]
+pub(super) struct SentPath {
+    pub(super) name: String,
+    pub(super) prints: BTreeMap<String, String>,
 }
 
 impl Paths {
@@ -217,7 +224,10 @@ impl Sorting<'_, '_> {
         let amount = survey.amount();
         let line = format!("path {name}: files of the release ({amount}), {state}{note}");
         self.paths.lines.push((line, is_news));
-        self.paths.sizes.insert(parcel.image.clone(), (name.clone(), survey.bytes));
+        if self.args.from_docker {
+            let prints = survey.prints().map_err(CliError::file("read", real))?;
+            self.paths.sent.insert(parcel.image.clone(), SentPath { name: name.clone(), prints });
+        }
         self.paths.parcels.push(parcel);
         self.settled.insert(name.clone(), source);
         Ok(())

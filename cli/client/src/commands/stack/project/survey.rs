@@ -3,17 +3,15 @@
 use crate::error::{CliError, Result};
 use crate::render::human;
 use shoal_compose::BoundPath;
-use shoal_model::project_files::{BYTES_MAX, ENTRIES_MAX};
+use shoal_model::project_files::{BYTES_MAX, ENTRIES_MAX, LEFT_OUT};
 use shoal_tree::local::Node;
-use shoal_tree::{Kind, TreeNode as _, path_of};
-use std::collections::BTreeSet;
+use shoal_tree::{Kind, TreeNode as _, fingerprint, path_of};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// These differ between two checkouts of one commit, and are never sent.
-const LEFT_OUT: [&str; 2] = [".git", ".DS_Store"];
 /// Files that only keep a folder in git, or say what it is for.
 const PLACEHOLDERS: [&str; 8] = [
     ".gitkeep",
@@ -66,7 +64,7 @@ pub(super) struct Survey {
     /// Why the entries are not complete. That is harmless for data, which often has another owner.
     pub(super) failure: Option<io::Error>,
     files: usize,
-    pub(super) bytes: u64,
+    bytes: u64,
 }
 
 impl Survey {
@@ -102,6 +100,19 @@ impl Survey {
     pub(super) fn amount(&self) -> String {
         let noun = if self.files == 1 { "file" } else { "files" };
         format!("{} {noun}, {}", self.files, human::size(self.bytes.cast_signed()))
+    }
+
+    /// The fingerprint of each file that would be sent.
+    pub(super) fn prints(&self) -> io::Result<BTreeMap<String, String>> {
+        let mut prints = BTreeMap::new();
+        Node::at(&self.real)?.walk(&mut |path, node| {
+            let is_sent = self.entries.contains(path);
+            if is_sent && let Some(print) = fingerprint::of_file(node)? {
+                prints.insert(path_of(path).display().to_string(), print);
+            }
+            Ok(is_sent)
+        })?;
+        Ok(prints)
     }
 
     fn add_folder(

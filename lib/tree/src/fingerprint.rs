@@ -1,0 +1,26 @@
+//! Short hashes, by which two machines find out whether they have the same content. They show a
+//! mistake, and are too short to stop a forger.
+
+use crate::pack::{TreeNode, kind_of};
+use crate::tarball::Kind;
+use shoal_model::digest::Algorithm;
+use shoal_model::hash::{Hasher, sha256};
+use std::io::{self, Read as _};
+
+/// The fingerprint of a value, or of a file with this content.
+pub fn of_bytes(bytes: impl AsRef<[u8]>) -> String {
+    sha256(bytes).short().to_owned()
+}
+
+/// The fingerprint of a regular file or of a link. Nothing else has content.
+pub fn of_file(node: &impl TreeNode) -> io::Result<Option<String>> {
+    Ok(match kind_of(node.stat()) {
+        Some(Kind::File) => {
+            let mut hasher = Hasher::new(Algorithm::Sha256);
+            io::copy(&mut node.open()?.take(node.stat().st_size.cast_unsigned()), &mut hasher)?;
+            Some(hasher.finish().short().to_owned())
+        }
+        Some(Kind::Symlink) => Some(of_bytes(node.link_target()?)),
+        _ => None,
+    })
+}
