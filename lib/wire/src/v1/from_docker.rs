@@ -49,7 +49,7 @@ words! {
 
     /// `save` notes on the node how the project runs. `stop` ends services, so that no reboot
     /// starts them. `hand_over` notes that the newest data is Shoal's from now on. `resume` starts
-    /// what was saved, and drops the note.
+    /// what was saved.
     pub enum MoveAction { Save = "save", Stop = "stop", HandOver = "hand_over", Resume = "resume" }
 
     /// `task` is a file in a running container. The other two are objects that a manager of the
@@ -88,8 +88,12 @@ objects! {
         kind: DataKind,
         /// The folder. Only an admin gets it.
         path: Option<String>,
-        /// A container of Docker runs on it.
+        /// A container of the project runs on it in Docker.
         in_use: bool,
+        /// Any running container of Docker can write it.
+        has_writer: bool,
+        /// Docker has had it since a move copied it, so the cluster's volume is out of date.
+        newer: bool,
     }
 
     /// What a survey does besides listing the project.

@@ -7,6 +7,7 @@ use shoal_model::host_path::is_of_system;
 use shoal_wire::v1::from_docker::MountContent;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 /// The entries of one folder among which a host name is looked for.
 const ENTRIES_MAX: usize = 100;
@@ -54,6 +55,24 @@ pub(super) async fn needs_hostname(folder: &str, hostname: &str) -> Result<bool>
         all.any(|path| path.to_string_lossy().ends_with(&ending))
     });
     Ok(looking.await?)
+}
+
+/// Whether `folder` was changed after the last change of `copy`. Both times are of this machine's
+/// clock. `None` if that is not known by the `deadline`.
+pub(super) async fn is_newer(folder: PathBuf, copy: PathBuf, deadline: Instant) -> Option<bool> {
+    let comparing = shoal_spawn::spawn_blocking(move || {
+        Some(last_change(&folder, deadline).ok()? > last_change(&copy, deadline).ok()?)
+    });
+    comparing.await.ok()?
+}
+
+fn last_change(folder: &Path, deadline: Instant) -> io::Result<(i64, i64)> {
+    let mut last = (0_i64, 0_i64);
+    shoal_tree::Root::open(folder)?.top()?.walk(&mut |_, node| {
+        last = last.max((node.stat.st_ctime, node.stat.st_ctime_nsec));
+        if Instant::now() < deadline { Ok(true) } else { Err(io::ErrorKind::TimedOut.into()) }
+    })?;
+    Ok(last)
 }
 
 fn look(path: &Path) -> io::Result<MountContent> {

@@ -3,9 +3,16 @@
 use super::api::{Docker, Result, USUAL_ROOT, segment};
 use super::content;
 use super::objects::{Listed, service_of};
+use super::project::{Project, file_of};
 use shoal_engine::EngineHandle;
 use shoal_wire::v1::from_docker::{DataKind, MountContent, UnadoptedData, WantedVolume};
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long all folders together are searched for their last change. After that, the note of the
+/// move alone says whose data is the newest.
+const SEARCH_MAX: Duration = Duration::from_secs(5);
 
 pub(super) async fn find(
     engine: &EngineHandle,
@@ -17,6 +24,8 @@ pub(super) async fn find(
         Some(docker) => docker.get("/containers/json?all=1").await?,
         None => Vec::new(),
     };
+    let note = Project::noted(&file_of(engine, project)).await?;
+    let deadline = Instant::now() + SEARCH_MAX;
     let mut found = Vec::new();
     for volume in wanted {
         let data = UnadoptedData { volume: volume.name.clone(), ..UnadoptedData::default() };
@@ -28,13 +37,52 @@ pub(super) async fn find(
                 if local.stamp.is_some() { DataKind::StampedVolume } else { DataKind::Volume };
             found.push(UnadoptedData { kind, ..data.clone() });
         }
-        for (path, in_use) in folders(docker, &containers, project, volume).await? {
-            if content::of_path(&path).await? == MountContent::Folder {
-                found.push(UnadoptedData { path: Some(path), in_use, ..data.clone() });
+        let mut folders = folders(docker, &containers, project, volume).await?;
+        let moved = note.as_ref().map(|note| moved_folders(note, volume)).unwrap_or_default();
+        for path in &moved {
+            folders.entry(path.clone()).or_default();
+        }
+        for (path, in_use) in folders {
+            if content::of_path(&path).await? != MountContent::Folder {
+                continue;
             }
+            let by_files = match &local {
+                _ if !moved.contains(&path) => Some(false),
+                Some(copy) => {
+                    content::is_newer(path.clone().into(), copy.data.clone(), deadline).await
+                }
+                None => None,
+            };
+            let newer = by_files.unwrap_or(note.as_ref().is_some_and(|it| !it.is_handed_over));
+            let has_writer = has_writer(&containers, &volume.name, &path);
+            found.push(UnadoptedData {
+                path: Some(path),
+                in_use,
+                has_writer,
+                newer,
+                ..data.clone()
+            });
         }
     }
     Ok(found)
+}
+
+/// Where Docker had the volume's data at the last move. Its containers may be gone by now.
+fn moved_folders(note: &Project, volume: &WantedVolume) -> Vec<String> {
+    let mounts = note.containers.iter().flat_map(|container| {
+        let is_own = container.service == volume.service;
+        container.mounts.iter().filter(move |mount| {
+            mount.volume.as_ref() == Some(&volume.name)
+                || (is_own && Path::new(&mount.target) == Path::new(&volume.target))
+        })
+    });
+    mounts.map(|mount| mount.source.clone()).collect()
+}
+
+fn has_writer(containers: &[Listed], volume: &str, path: &str) -> bool {
+    let mut mounts = containers.iter().filter(|it| it.is_running()).flat_map(|it| &it.mounts);
+    mounts
+        .any(|it| it.is_writable && (it.name == volume || Path::new(&it.source).starts_with(path)))
 }
 
 /// The places where Docker would have the volume's data, each with whether the project runs on it.

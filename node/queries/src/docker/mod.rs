@@ -50,7 +50,7 @@ async fn answer(
         }
         (DockerRequest::Survey(request), docker) => {
             let turn = STEPPING.lock().await;
-            let saved = project::Project::saved(&project::file_of(engine, project))?;
+            let saved = project::Project::saved(&project::file_of(engine, project)).await?;
             drop(turn);
             json::write(&project::survey(engine, docker.as_ref(), project, saved, request).await?)
         }

@@ -19,6 +19,10 @@ use shoal_wire::v1::from_docker::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use tokio::sync::Mutex;
+
+/// Held while a note is read or written, because reading may repair the file.
+static NOTES: Mutex<()> = Mutex::const_new(());
 
 /// All that is needed to go on with a move, or to undo it. It is saved as JSON.
 #[derive(Default, Serialize, Deserialize)]
@@ -30,6 +34,8 @@ pub(super) struct Project {
     /// By name.
     pub(super) services: BTreeMap<String, SavedService>,
     pub(super) is_handed_over: bool,
+    /// Docker runs the project again. The note then only says where its data is.
+    pub(super) is_resumed: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -208,11 +214,18 @@ impl Project {
             restart_policies: saved.restart_policies,
             services: saved.services,
             is_handed_over: saved.is_handed_over && renewed.is_empty(),
+            ..Self::default()
         }
     }
 
-    /// `None` if nothing was saved. This may repair the file, so no step may run meanwhile.
-    pub(super) fn saved(file: &Path) -> Result<Option<Self>> {
+    /// `None` if nothing was saved, or if that was started again.
+    pub(super) async fn saved(file: &Path) -> Result<Option<Self>> {
+        Ok(Self::noted(file).await?.filter(|note| !note.is_resumed))
+    }
+
+    /// The note of the last move, however that has ended.
+    pub(super) async fn noted(file: &Path) -> Result<Option<Self>> {
+        let _turn = NOTES.lock().await;
         let read = state::parse_with_spare(file, |bytes| serde_json::from_slice::<Self>(bytes));
         match read.and_then(|parsed| Ok(parsed?)) {
             Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -220,14 +233,8 @@ impl Project {
         }
     }
 
-    pub(super) fn forget(file: &Path) -> Result<()> {
-        for path in [state::spare_path(file), file.to_owned()].iter().filter(|it| it.exists()) {
-            std::fs::remove_file(path).map_err(DockerError::file("remove", path))?;
-        }
-        Ok(())
-    }
-
     pub(super) async fn save(&self, file: &Path) -> Result<()> {
+        let _turn = NOTES.lock().await;
         let (path, text) = (file.to_owned(), json::write(self));
         let writing = shoal_spawn::spawn_blocking(move || {
             let folder = path.with_file_name("");

@@ -68,7 +68,7 @@ pub(super) async fn take(
     step: &MoveStep,
 ) -> Result<()> {
     let file = file_of(engine, name);
-    match (step.action, Project::saved(&file)?) {
+    match (step.action, Project::saved(&file).await?) {
         (MoveAction::Save | MoveAction::HandOver, saved) => {
             let mut project = Project::read(docker, name, saved).await?;
             project.is_handed_over = step.action == MoveAction::HandOver;
@@ -81,8 +81,11 @@ pub(super) async fn take(
         (MoveAction::Stop, None) => Err(DockerError::NotSaved(name.to_owned())),
         (MoveAction::Resume, None) => Ok(()),
         (MoveAction::Resume, Some(saved)) => {
-            resume(docker, saved).await?;
-            Project::forget(&file)
+            // The user may have had Docker make some of the containers anew.
+            let project = Project::read(docker, name, Some(saved)).await?;
+            let containers = project.containers.clone();
+            resume(docker, project).await?;
+            Project { containers, is_resumed: true, ..Project::default() }.save(&file).await
         }
     }
 }

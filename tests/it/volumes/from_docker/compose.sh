@@ -118,6 +118,17 @@ theirs rm shop-web-1
 refused 'was removed in Docker' shoal stack rm --back-to-docker shop
 ours test -e /data/newer
 
+# Docker writes after the way back, and its containers go. Shoal's volume is then out of date.
+ENGINE=docker real worker1 compose --project-directory "$server" create web
+shoal stack rm --back-to-docker shop
+theirs exec shop-db-1 touch /uploads/two
+theirs rm -f shop-db-1 shop-web-1
+soon refused "Docker has used $server/uploads since the move" shoal deploy
+refused 'shop_data/_data since the move' shoal deploy --plan
+shoal volume adopt shop_dir-uploads --force --node worker1 --from "$server/uploads"
+shoal volume adopt shop_data --force --node worker1 --from "$HOSTS/worker1/docker/volumes/shop_data/_data"
+shoal deploy --plan
+
 # Without a container, the name is enough for the question. The user's word then gives an empty volume.
 in_project other
 echo '{services: {db: {image: busybox, command: sleep 1000, volumes: ["a:/a", "b:/b"], deploy: {placement: {constraints: [node.role==manager]}}}},
@@ -126,5 +137,7 @@ theirs run --rm --network none -v other_a:/a busybox touch /a/file
 on worker1 shoal run --rm -v other_b:/b busybox touch /b/file
 refused 'shoal volume adopt other_a --node worker1 --from' shoal deploy
 got_has 'shoal volume adopt other_b --node worker1`'
+theirs run -d --network none --stop-signal KILL -v other_a:/a busybox sleep 1000
+refused 'a container of Docker writes its data' shoal deploy
 shoal deploy --ignore-existing-data
 is '/a: /b:' shoal svc exec other_db ls /a /b

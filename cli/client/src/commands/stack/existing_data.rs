@@ -60,19 +60,23 @@ impl BackupAnswer {
         if !can_ask(args) {
             let both = if on_nodes.is_empty() { "" } else { " --ignore-existing-data" };
             return Err(CliError::Refused(format!(
-                "{text}\nNothing was changed. To restore the backups, add --restore{both}.\nTo \
-                 begin empty, which leaves the backups as they are, add --ignore-existing-data."
+                "{text}\nNothing was changed. To restore the backups, add --restore[=SNAPSHOT]\
+                 {both}.\nTo begin empty, which leaves the backups as they are, add \
+                 --ignore-existing-data."
             )));
         }
         warn(text);
         eprint!(
-            "Enter `restore` to get the backups, `empty` to begin without, or nothing to stop: "
+            "Enter `restore`, `restore SNAPSHOT`, `empty` to begin empty, or nothing to stop: "
         );
         let mut line = String::new();
         std::io::stdin().read_line(&mut line).map_err(CliError::io("read from standard input"))?;
-        match line.trim().to_ascii_lowercase().as_str() {
-            "restore" => Ok(Self::Restore(Vec::new())),
-            "empty" => Ok(Self::BeginEmpty),
+        let line = line.to_ascii_lowercase().replace([',', '='], " ");
+        match Vec::from_iter(line.split_whitespace()).as_slice() {
+            ["restore", ids @ ..] => {
+                Ok(Self::Restore(ids.iter().map(|id| (*id).to_owned()).collect()))
+            }
+            ["empty"] => Ok(Self::BeginEmpty),
             _ => Err(CliError::refused("nothing was changed")),
         }
     }
@@ -92,7 +96,11 @@ pub(super) async fn on_nodes(
         let nodes = silent_nodes.join(", ");
         warn(format!("it is not known whether there is data for the new volumes on {nodes}"));
     }
-    Ok(found.iter().map(describe).collect())
+    // Beside the data that Docker runs on, any other is old, and nobody should adopt it.
+    let is_old = |data: &UnadoptedData| {
+        !data.in_use && found.iter().any(|other| other.in_use && other.volume == data.volume)
+    };
+    Ok(found.iter().filter(|data| !is_old(data)).map(describe).collect())
 }
 
 /// Asks about the data `on_nodes`, if there is any, before anything is built. A `plan` of the stack
@@ -151,12 +159,21 @@ pub(super) fn is_plain_volume(mount: &Mount) -> bool {
 }
 
 pub(super) fn describe(data: &UnadoptedData) -> String {
-    let UnadoptedData { volume, node, kind, path, in_use } = data;
+    let UnadoptedData { volume, node, kind, path, in_use, has_writer, newer } = data;
     let adopt = format!("shoal volume adopt {volume} --node {node}");
     let what = match (kind, path) {
         (DataKind::Folder, _) if *in_use => {
             "Docker runs on its data. To move in with it, add --from-docker".to_owned()
         }
+        (DataKind::Folder, _) if *has_writer => {
+            "a container of Docker writes its data. Stop that, or move in with --from-docker and \
+             the name that `docker compose ls` shows"
+                .to_owned()
+        }
+        (DataKind::Folder, Some(path)) if *newer => format!(
+            "Docker has used {path} since the move, and the volume lacks what it wrote. Add \
+             --from-docker, or if the containers are gone, run `{adopt} --from {path}`"
+        ),
         (DataKind::Folder, Some(path)) => {
             format!("{path} has data. To take a copy, run `{adopt} --from {path}`")
         }

@@ -53,11 +53,11 @@ async fn existing_data(api: Api, call: V1<(), WantedVolumes>) -> ApiResult<Exist
     let names: BTreeSet<_> = mounts.iter().map(|mount| mount.name.clone()).collect();
     let volumes = cluster::volumes(&api).await?;
     let counts = |data: &UnadoptedData| {
-        // The cluster's own volume is what the user wants, unless Docker is writing newer data.
+        // The cluster's own volume is what the user wants, unless Docker has newer data.
         let is_known = volumes.iter().any(|volume| volume.name == data.volume);
         // The volume of a stack that a deployer can't see may be named after the deployer's too.
         let is_hidden = !is_admin && data.kind == DataKind::StampedVolume;
-        names.contains(&data.volume) && (data.in_use || !is_known) && !is_hidden
+        names.contains(&data.volume) && (data.in_use || data.newer || !is_known) && !is_hidden
     };
     let request = DockerRequest::ExistingData(WantedVolumes { mounts });
     let question = AskDocker::<Vec<UnadoptedData>>::new(call.name, request);
