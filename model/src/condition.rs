@@ -242,6 +242,8 @@ kinds! {
     BackupsMissing = "backups_missing",
     /// The cluster was restored from a backup, and has not been told that it is the real one.
     ClusterRestored = "cluster_restored",
+    /// A move has stopped a project in Docker, and the cluster does not run it.
+    MoveUnfinished = "move_unfinished",
 }
 
 impl ConditionKind {

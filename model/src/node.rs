@@ -106,6 +106,10 @@ pub struct NodeDescription {
     /// Tells the machine from its clones. `None` below feature level 10.
     #[serde(default, with = "crate::codec::Added::<10, 260>")]
     pub boot: Option<BootId>,
+    /// The projects that a move has stopped in the machine's Docker, and has not deployed yet.
+    /// Nothing is decided by it.
+    #[serde(default, with = "crate::codec::Added::<10, 221>")]
+    pub unfinished_moves: Vec<String>,
 }
 
 /// What the file system of a node's data root is nearly out of.

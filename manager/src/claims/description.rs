@@ -26,6 +26,12 @@ const LABEL_BYTES_MIN: usize = 64;
 /// The most volume plugins of one node.
 const VOLUME_PLUGINS_MAX: usize = 64;
 
+/// The most unfinished moves of one node.
+const MOVES_MAX: usize = 16;
+
+/// Bytes of the name of a project.
+const PROJECT_BYTES_MAX: usize = 63;
+
 /// Bytes of a root certificate.
 const ROOT_BYTES_MAX: usize = 32 << 10;
 
@@ -57,6 +63,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         corrections: _,
         volumes,
         boot,
+        unfinished_moves,
     } = reported;
     let mut notes = Corrections::default();
     let is_usable = |addr: &SocketAddr| is_of_machine(state, addr.ip());
@@ -93,9 +100,19 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         corrections: Vec::new(),
         volumes: notes.fix("volume plugins", &volumes, volume_support),
         boot,
+        unfinished_moves: notes.fix("moves from Docker", &unfinished_moves, |all| {
+            all.iter().filter(|name| is_project_name(name)).take(MOVES_MAX).cloned().collect()
+        }),
     };
     description.corrections.extend(notes.into_text());
     description
+}
+
+/// The name becomes a word of a command that the user is told to run.
+fn is_project_name(name: &str) -> bool {
+    name.len() <= PROJECT_BYTES_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
 }
 
 /// The names of the fields that were changed.

@@ -4,8 +4,9 @@ use super::inputs::{About, DAY, Finding, GRACE, Inputs, MINUTE, listed};
 use super::{backups, clones};
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{Cause, ConditionKind as Kind, Severity, Subject};
+use shoal_model::sentence::Sentence;
 use shoal_model::{
-    Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, TaskState,
+    Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, TaskState, sentence,
 };
 use shoal_rules::arguments;
 use shoal_rules::project_copies::report;
@@ -193,7 +194,23 @@ clones::of_node(inputs, node),
             about.plain_warning(Kind::ManagerLogDamaged, &reason, "shoal node ls")
         }),
 files_set_aside(inputs, &about, node),
+        unfinished_move(inputs, &about, node),
     ]
+}
+
+/// Once the stack has services, their conditions say what is wrong.
+fn unfinished_move(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Finding> {
+    let mut projects = node.description.as_ref()?.unfinished_moves.iter();
+    let name = projects.find(|name| inputs.state.services_of_stack(name).is_empty())?;
+    let project = &Sentence::owned(name.clone(), Some(name.as_str()));
+    let reason = sentence!(
+        "a move has stopped `{project}` in Docker, and has not deployed it; unless it still runs, \
+         repeat it in the project's folder, or go back with `shoal stack rm --back-to-docker \
+         {project}`",
+        project
+    );
+    let command = sentence!("shoal deploy --from-docker --project-name {project}", project);
+    Some(about.warning(Kind::MoveUnfinished, &reason, &command).after(GRACE))
 }
 
 /// The names of the volumes would confirm a guess at the files, so they are only quoted.

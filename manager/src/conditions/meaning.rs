@@ -197,6 +197,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::DnsRecordsFailing, ..) => {
             "Visitors may not find a working node, now or after the next failure of a node."
         }
+        (Kind::MoveUnfinished, ..) => {
+            "The application is down, and its data is safe. If you start it with Docker's own commands, it does not come back after a crash or a reboot."
+        }
         (Kind::NodeCloned, ..) => {
             "Only one of the machines runs tasks, and the other keeps its data. No backup of the node's volumes is removed until you choose."
         }

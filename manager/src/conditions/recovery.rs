@@ -58,6 +58,7 @@ fn reason(state: &State, condition: &Condition) -> String {
 }
 
 /// What is well again with `it`, the subject. `None` if the state does not show that.
+#[expect(clippy::too_many_lines, reason = "one arm for each kind of condition")]
 fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
     let is_new = |at: Timestamp| at >= condition.since;
     let subject = condition.subject;
@@ -71,6 +72,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::QuorumLost => now("has a leader again"),
         Kind::QuorumFragile => now("has enough managers that answer again"),
         Kind::NodeDown => when(is_up, "is up again"),
+        Kind::MoveUnfinished => now("has no unfinished move from Docker any more"),
         Kind::NodeCloned => now("is one machine again"),
         Kind::DiskLow => when(is_up, "has enough free disk space again"),
         Kind::MemoryLow => when(is_up, "has enough free memory again"),

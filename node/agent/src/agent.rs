@@ -304,6 +304,7 @@ impl AgentHandle {
                 is_short_of_memory: old.is_short_of_memory,
                 is_shutting_down: old.is_shutting_down,
                 volumes: std::mem::take(&mut old.volumes),
+                unfinished_moves: std::mem::take(&mut old.unfinished_moves),
                 ..description
             }
         });
@@ -327,6 +328,13 @@ impl AgentHandle {
     pub fn describe_memory(&self, is_short: bool) {
         self.description.send_if_modified(|old| {
             std::mem::replace(&mut old.is_short_of_memory, is_short) != is_short
+        });
+    }
+
+    /// Tells the managers which moves from Docker are unfinished on this node.
+    pub fn describe_moves(&self, projects: &[String]) {
+        self.description.send_if_modified(|old| {
+            std::mem::replace(&mut old.unfinished_moves, projects.to_vec()) != projects
         });
     }
 

@@ -54,9 +54,23 @@ impl Reporter {
         Self { lifecycle, engine, disk, memory, hostname: hostname.into(), known }
     }
 
-    /// Measures the memory, tells the managers of a change, and notes when conditions begin. Runs
-    /// until it is dropped.
+    /// Watches the machine, and tells the managers of a change. Runs until it is dropped.
     pub(crate) async fn run(self) {
+        tokio::join!(self.follow_memory(), self.follow_moves());
+    }
+
+    /// It has a loop of its own, because Docker may be slow to answer.
+    async fn follow_moves(&self) {
+        loop {
+            let projects =
+                Vec::from_iter(shoal_queries::docker::unfinished_moves(&self.engine).await);
+            self.lifecycle.agent().inspect(|agent| agent.describe_moves(&projects));
+            shoal_spawn::beat::pause(PERIOD).await;
+        }
+    }
+
+    /// Measures the memory, and notes when conditions begin.
+    async fn follow_memory(&self) {
         loop {
             let is_short = self.memory.look();
             self.lifecycle.agent().inspect(|agent| agent.describe_memory(is_short));

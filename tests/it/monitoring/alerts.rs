@@ -14,9 +14,11 @@ fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_story() {
     let script = include_str!("alerts.sh");
     // No manager has these, so no receiver gets them.
     let local = [ConditionKind::Disconnected, ConditionKind::Unhealthy];
-    // Only a cluster from 0.1.0 can have this one.
-    let is_of_upgrade = |kind: &ConditionKind| *kind == ConditionKind::RoutesUnreviewed;
-    for kind in ConditionKind::ALL.iter().filter(|it| !local.contains(it) && !is_of_upgrade(it)) {
+    // These need a cluster from 0.1.0 or a dockerd, so the stories that have one await them.
+    let elsewhere = [ConditionKind::RoutesUnreviewed, ConditionKind::MoveUnfinished];
+    for kind in
+        ConditionKind::ALL.iter().filter(|it| !local.contains(it) && !elsewhere.contains(it))
+    {
         for change in ["began", "ended"] {
             assert!(
                 script.contains(&format!("  {change} {kind} ")),

@@ -49,8 +49,14 @@ words! {
 
     /// `save` notes on the node how the project runs. `stop` ends services, so that no reboot
     /// starts them. `hand_over` notes that the newest data is Shoal's from now on. `resume` starts
-    /// what was saved.
-    pub enum MoveAction { Save = "save", Stop = "stop", HandOver = "hand_over", Resume = "resume" }
+    /// what was saved. `finish` notes that the stack was deployed.
+    pub enum MoveAction {
+        Save = "save",
+        Stop = "stop",
+        HandOver = "hand_over",
+        Resume = "resume",
+        Finish = "finish",
+    }
 
     /// `task` is a file in a running container. The other two are objects that a manager of the
     /// Swarm has. For a `secret`, it runs a service for a moment.

@@ -194,6 +194,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         is_shutting_down: false,
         trust: Some(identity.trust().clone()),
         corrections: Vec::new(),
+        unfinished_moves: Vec::new(),
         boot: Some(node.options.boot),
         volumes: VolumeSupport {
             btrfs: node.machine.btrfs_support(),

@@ -18,9 +18,11 @@ mod stop_signal;
 mod swarm_port;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 
 pub use question::{AskDocker, DockerRequest};
 pub use swarm_port::{is_in_swarm, is_in_swarm_blocking};
+pub use unfinished::unfinished_moves;
 
 use crate::json;
 use api::{Docker, DockerError};

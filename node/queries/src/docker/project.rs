@@ -36,6 +36,8 @@ pub(super) struct Project {
     pub(super) is_handed_over: bool,
     /// Docker runs the project again. The note then only says where its data is.
     pub(super) is_resumed: bool,
+    /// The stack was deployed.
+    pub(super) is_finished: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -47,7 +49,11 @@ pub(super) struct SavedService {
 }
 
 pub(super) fn file_of(engine: &EngineHandle, project: &str) -> PathBuf {
-    engine.options().data_root.join(format!("from-docker/{project}.json"))
+    folder(engine).join(format!("{project}.json"))
+}
+
+pub(super) fn folder(engine: &EngineHandle) -> PathBuf {
+    engine.options().data_root.join("from-docker")
 }
 
 pub(super) async fn survey(

@@ -79,7 +79,10 @@ pub(super) async fn take(
         }
         (MoveAction::Stop, Some(saved)) => stop(docker, name, &saved, &step.services).await,
         (MoveAction::Stop, None) => Err(DockerError::NotSaved(name.to_owned())),
-        (MoveAction::Resume, None) => Ok(()),
+        (MoveAction::Finish, Some(saved)) => {
+            Project { is_finished: true, ..saved }.save(&file).await
+        }
+        (MoveAction::Resume | MoveAction::Finish, None) => Ok(()),
         (MoveAction::Resume, Some(saved)) => {
             // The user may have had Docker make some of the containers anew.
             let project = Project::read(docker, name, Some(saved)).await?;

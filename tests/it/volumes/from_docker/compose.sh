@@ -6,6 +6,7 @@
 theirs() { real worker1 docker "$@"; }
 their_db() { theirs inspect -f '{{.State.Running}} {{.HostConfig.RestartPolicy.Name}}' shop-db-1; }
 ours() { shoal svc exec shop_db "$@"; }
+flagged() { shoal status --format '{{range .Conditions}}{{.Kind}} {{.Reason}} {{.Command}} {{end}}' || true; }
 kill_at() { timeout 90 python3 "${0%/*}/kill_at.py" "$@" 8>&- 9<&-; }
 # Begins a move, and returns while Docker's database is ending.
 begin_move() {
@@ -98,9 +99,12 @@ for step in /shop/image '"save"' '"stop"'; do kill_at "$step" deploy --from-dock
 begin_move
 kill -KILL $!
 let_end
+soon has move_unfinished flagged
+got_has 'shoal stack rm --back-to-docker shop'; got_has 'shoal deploy --from-docker --project-name shop'
 for step in /assign-path /adopt '"hand_over"' '"Plan":false'; do kill_at "$step" deploy --from-docker; done
 shoal deploy --from-docker
 is 'false no' their_db
+soon lacks move_unfinished flagged
 soon has shoal ours cat /data/rows
 stored=$(one_line "$(theirs logs shop-db-1)")
 is "$stored" ours grep -v shoal /data/rows

@@ -268,6 +268,11 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "The audit log is no longer failing.",
     ),
     (
+        Kind::MoveUnfinished,
+        "A move from Docker has stopped an application on node NAME, and has not finished.",
+        "Node NAME no longer has an unfinished move from Docker.",
+    ),
+    (
         Kind::NodeCloned,
         "Node NAME exists on more than one machine.",
         "Node NAME is one machine again.",

@@ -49,6 +49,9 @@ pub(super) async fn move_in(
     plan::check_project(&loaded.stack, &surveys)?;
     let was_handed_over = data::is_handed_over(&surveys);
     if has_moved_in(client, &name, was_handed_over).await? {
+        if !args.wait.plan {
+            nodes.finish(&surveys).await;
+        }
         return print(&format!(
             "Stack {name} has moved in already, so nothing was changed. Deploy it without --from-docker.\n"
         ));
@@ -84,7 +87,9 @@ pub(super) async fn move_in(
         error.report();
         if let CliError::Exit(_) = error { error } else { CliError::Exit(1) }
     });
-    if outcome.is_err() && !was_handed_over {
+    if outcome.is_ok() {
+        nodes.finish(&surveys).await;
+    } else if !was_handed_over {
         match undo(&nodes, &volumes, &plan.data).await {
             Ok(true) => return outcome,
             Ok(false) => {}

@@ -119,6 +119,13 @@ impl DockerNodes<'_> {
         stopping.await
     }
 
+    /// Tells the nodes that the stack was deployed. It runs even if they don't hear of it.
+    pub(super) async fn finish(&self, surveys: &[DockerSurvey]) {
+        if let Err(error) = self.step(surveys, MoveAction::Finish, &[]).await {
+            warn(format!("failed to note the end of the move, so repeat the command: {error}"));
+        }
+    }
+
     /// Starts what was stopped. If one node fails, the others still do.
     pub(super) async fn resume(&self, surveys: &[DockerSurvey]) -> Result<()> {
         let mut errors = Vec::new();
