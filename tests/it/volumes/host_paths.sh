@@ -78,6 +78,17 @@ going_over() {
     shoal $adoption
     deploy
     is row on "$first" within old_db ls /data
+
+    # Neither the path nor the volume comes back unasked once the other may have newer data.
+    sed 's|named:/|/srv/old:/|' compose.yaml >bind.yaml
+    refused 'name: old_named' deploy -c bind.yaml
+    shoal stack rm old
+    soon refused 'name: old_named' deploy -c bind.yaml --plan
+    deploy -c bind.yaml --ignore-existing-data
+    refused "$adoption" deploy
+    # shellcheck disable=SC2086 # It is a command line.
+    shoal $adoption
+    deploy --plan
     shoal stack rm old
     soon shoal volume rm --cluster old_named
 }

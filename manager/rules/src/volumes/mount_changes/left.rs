@@ -7,7 +7,9 @@ use shoal_model::host_path::{is_of_system, overlap};
 use shoal_model::lifecycle::AnonymousVolume;
 use shoal_model::project_files::PATH_LABEL;
 use shoal_model::spec::{Mount, MountKind};
-use shoal_model::{NodeId, Service, ServiceSpec};
+use shoal_model::volume::DataSource as VolumeSource;
+use shoal_model::volume::found::LocalData;
+use shoal_model::{NodeId, Service, ServiceSpec, Volume};
 use shoal_store::State;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -77,7 +79,11 @@ pub(super) fn in_stack<'a>(
     if new_mounts(own.map(|own| &own.spec), spec).next().is_none() {
         return all;
     }
-    let mut former = if own.is_none() { before_removal(state, spec) } else { Vec::new() };
+    let mut former = Vec::new();
+    if own.is_none() {
+        former.extend(before_removal(state, spec));
+        former.extend(once_used(state, spec).filter_map(|volume| adopted_from_bind(volume, spec)));
+    }
     for stored in state.services_of_stack(stack) {
         let is_renamed = own.is_none() && specs.iter().all(|it| it.name != stored.spec.name);
         for left in mounted(state, stored, spec) {
@@ -109,6 +115,15 @@ pub(super) fn holders(state: &State, name: &str) -> BTreeSet<NodeId> {
     filled.filter(|volume| matches(&volume.name)).map(|volume| volume.node_id).collect()
 }
 
+/// The volumes that a service of this name has had.
+pub(super) fn once_used<'a>(
+    state: &'a State,
+    spec: &'a ServiceSpec,
+) -> impl Iterator<Item = &'a Volume> {
+    let all = state.volumes().map(|volume| &**volume);
+    all.filter(move |volume| volume.used_by.iter().any(|slot| slot.service == spec.name))
+}
+
 /// The folder of the project that the mount's volume stands for.
 pub(super) fn folder_of(mount: &Mount) -> Option<&str> {
     let MountKind::Volume { labels, .. } = &mount.kind else { return None };
@@ -122,6 +137,13 @@ impl<'a> LeftData<'a> {
         let path =
             |source| if let Some(DataSource::Path(path)) = source { Some(path) } else { None };
         both.into_iter().filter_map(path).collect()
+    }
+
+    /// Whether the service has both mounted now, as it does to copy the data by itself.
+    pub(super) fn has_successor_already(&self, state: &State) -> bool {
+        let stored = state.service_by_name(&self.spec.name);
+        let new = self.successor.and_then(DataSource::of);
+        new.zip(stored).is_some_and(|(new, stored)| new.is_in(&stored.spec))
     }
 
     /// Its nodes, without those that say that the path is empty.
@@ -143,15 +165,10 @@ impl<'a> LeftData<'a> {
     /// The [loss](Self::loss), and the way to keep the data.
     pub(super) fn refusal(&self, state: &State, answers: &PathAnswers) -> String {
         let way_out = match (self.source, self.adoption(state, answers)) {
-            (DataSource::Path(_), Some(adoption)) => {
-                let folder = self.successor.and_then(folder_of);
-                let key =
-                    folder.map(|it| format!("; or keep the bind with `x-paths: {{{it}: host}}`"));
-                format!(
-                    "scale the service to 0 if it runs, run `{adoption}`, deploy, and scale it up again{}",
-                    key.unwrap_or_default()
-                )
-            }
+            (DataSource::Path(_), Some(adoption)) => format!(
+                "scale the service to 0 if it runs, run `{adoption}`, deploy, and scale it up \
+                 again; or keep the bind, with that absolute path in the file"
+            ),
             (DataSource::Path(_), None) => "keep the bind, or copy the data first".to_owned(),
             (DataSource::Volume { name, .. }, _) => {
                 format!("deploy a file that mounts it there, as a volume with `name: {name}`")
@@ -275,6 +292,22 @@ fn before_removal<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<LeftData<'
         nodes: recorded(state, &spec.name, &record.path),
     });
     left.filter(|left| !left.nodes.is_empty()).collect()
+}
+
+/// The volume, if `spec` binds the path that it was copied from.
+fn adopted_from_bind<'a>(volume: &'a Volume, spec: &'a ServiceSpec) -> Option<LeftData<'a>> {
+    let last = volume.status.last_operation.as_ref()?;
+    let VolumeSource::Local(LocalData::Folder(path)) = &last.source else { return None };
+    let new = spec.task.container.mounts.iter().find(|mount| {
+        matches!(&mount.kind, MountKind::Bind { source, .. } if Path::new(source) == Path::new(path))
+    })?;
+    Some(LeftData {
+        spec,
+        source: DataSource::Volume { name: &volume.name, is_folder: false },
+        target: &new.target,
+        successor: Some(new),
+        nodes: [volume.node_id].into(),
+    })
 }
 
 /// The nodes on which the service may have written the path. Swarm's dialect keeps no record, and

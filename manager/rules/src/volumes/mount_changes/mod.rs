@@ -11,11 +11,12 @@ use super::anonymous;
 use crate::Failure;
 use crate::path_reports::{PathAnswers, PathQuestions};
 use left::{DataSource, LeftData, folder_of};
-use shoal_model::ServiceSpec;
 use shoal_model::host_path::PathKind;
 use shoal_model::lifecycle::Lifecycle;
 use shoal_model::spec::{Mount, MountKind};
+use shoal_model::volume::DataSource as VolumeSource;
 use shoal_model::volume::sharing::is_local_driver;
+use shoal_model::{ServiceSpec, Timestamp, Volume};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -30,6 +31,7 @@ pub struct MountChanges<'a> {
     state: &'a State,
     left: Vec<LeftData<'a>>,
     is_rollback: bool,
+    deployed_at: Option<Timestamp>,
 }
 
 impl<'a> MountChanges<'a> {
@@ -41,7 +43,8 @@ impl<'a> MountChanges<'a> {
         is_rollback: bool,
     ) -> Self {
         let left = specs.iter().flat_map(|spec| left::in_stack(state, stack, specs, spec));
-        Self { state, left: left.collect(), is_rollback }
+        let deployed_at = state.stack_by_name(stack).map(|stack| stack.current.created_at);
+        Self { state, left: left.collect(), is_rollback, deployed_at }
     }
 
     /// Adds the paths whose content decides.
@@ -85,9 +88,32 @@ impl<'a> MountChanges<'a> {
                 false
             }
             // An adoption has left the path with the data of that day.
-            (DataSource::Volume { .. }, MountKind::Bind { .. }) if self.is_rollback => true,
+            (DataSource::Volume { .. }, MountKind::Bind { .. })
+                if self.is_rollback || !left.has_successor_already(self.state) =>
+            {
+                true
+            }
+            (DataSource::Path(_), MountKind::Volume { name, .. })
+                if self.is_out_of_date(name, left) =>
+            {
+                true
+            }
             _ => is_empty(self.state, new, answers),
         }
+    }
+
+    /// Whether the service has left this volume for its bind, and the volume has got no other data
+    /// since the stack was last deployed.
+    fn is_out_of_date(&self, name: &str, left: &LeftData<'_>) -> bool {
+        let is_refilled = |volume: &Volume| {
+            volume.status.last_operation.as_ref().is_some_and(|last| {
+                last.error.is_none()
+                    && !matches!(last.source, VolumeSource::Holder | VolumeSource::Copy)
+                    && Some(last.at) > self.deployed_at
+            })
+        };
+        !left.has_successor_already(self.state)
+            && left::once_used(self.state, left.spec).any(|it| it.name == name && !is_refilled(it))
     }
 
     /// Where a mount is only taken away, the image's `VOLUME` may take its place. A user who

@@ -14,7 +14,7 @@ use shoal_store::{Entity, State};
 use std::sync::Arc;
 
 #[test]
-fn nothing_empty_takes_the_place_of_data() {
+fn nothing_empty_or_older_takes_the_place_of_data() {
     for (old, new) in [
         ("/srv/db:/d", "new:/d/"),
         ("/srv/db:/d", "new-{{.Task.Slot}}:/d"),
@@ -26,6 +26,7 @@ fn nothing_empty_takes_the_place_of_data() {
         ("./known:/d", "new:/d"),
         ("known:/d", "./new:/d"),
         ("known:/d", "/empty:/d"),
+        ("known:/d", "/srv/db:/d"),
         ("", "new:/image"),
         ("", "/empty:/image"),
     ] {
@@ -41,7 +42,7 @@ fn a_change_that_loses_nothing_or_only_names_another_volume_is_taken() {
         ("known:/d", "new:/d"),
         ("known:/d/data", "new:/d"),
         ("known:/d", ""),
-        ("known:/d", "/srv/db:/d"),
+        ("known:/d /srv/db:/new", "/srv/db:/d"),
         ("/srv/db:/d", "known:/d"),
         ("/srv/db:/d", "/srv/copy:/d"),
         ("/srv/db:/d", "/srv/db:/old new:/d"),
