@@ -67,6 +67,7 @@ going_over() {
     refused 'is not the same on `worker1`, `worker2`' deploy -p stranger -c stranger.yaml
     deploy
     is row on "$first" within old_db ls /data
+    refused 'the data of its binds' docker stack deploy --resolve-image never -c compose.yaml old
 
     # A named volume takes the place of the bind only with its data, even after the stack was removed.
     local adoption="volume adopt --node $first --from /srv/old old_named"

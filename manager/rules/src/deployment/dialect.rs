@@ -53,23 +53,27 @@ pub(crate) fn after(state: &State, request: &DeployStack) -> Result<Dialect, Fai
     Ok(request.dialect)
 }
 
-/// Refuses the spec that `docker stack deploy` sends, if the stack has paths of its project. That
-/// client would turn them into binds of paths that the nodes lack. It updates one service after the
-/// other and stops at the first error, so the services without such a path are refused too.
+/// Refuses the spec that `docker stack deploy` sends, if the stack has paths of its project, or
+/// binds that keep a task with its data. That client would turn the former into binds of paths that
+/// the nodes lack, and drop the rules of the latter. It updates one service after the other and
+/// stops at the first error, so the services without such a path are refused too.
 pub(crate) fn check_update(
     state: &State,
     stored: &Service,
     spec: &ServiceSpec,
 ) -> Result<(), Failure> {
+    let needs_dialect = |spec: &ServiceSpec| {
+        project_paths::has_any(&spec.task.container) || spec.task.host_binds().any(|it| it.pins())
+    };
     let is_of_swarm = stored.spec.task.lifecycle == Lifecycle::Compose
         && spec.task.lifecycle == Lifecycle::Swarm
-        && !project_paths::has_any(&spec.task.container);
+        && !needs_dialect(spec);
     let Some(stack) = stored.stack().filter(|_| is_of_swarm) else { return Ok(()) };
     let mut live = state.services_of_stack(stack).into_iter().filter(|it| !it.pending_delete);
-    live.find(|it| project_paths::has_any(&it.spec.task.container)).map_or(Ok(()), |service| {
+    live.find(|it| needs_dialect(&it.spec)).map_or(Ok(()), |service| {
         Err(Failure::precondition(format!(
             "stack `{stack}` has the dialect `compose`, and as `docker stack deploy` reads its file, \
-             service `{}` would lose the files and the data of its relative binds: use `shoal stack \
+             service `{}` could start without the files and the data of its binds: use `shoal stack \
              deploy`, which takes the same arguments",
             service.spec.name
         )))
