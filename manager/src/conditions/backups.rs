@@ -244,40 +244,41 @@ impl Protected<'_> {
         volume: &Volume,
         policy: &BackupPolicy,
     ) -> Option<Finding> {
-        const APART: &str =
-            "if they don't belong together, say so with `shoal volume update --apart`";
         let others = volume.status.together.iter().filter_map(|id| inputs.state.volume(*id));
         let all = listed_names(others.clone().map(|other| other.to_sentence()));
+        let odd = others.clone().min_by_key(|other| other.policy.backup.is_some())?;
+        let apart = sentence!(
+            "if they don't belong together, say so with `shoal volume update --apart {name}`",
+            name = volume_argument(inputs.state, odd)
+        );
         let bare = others.filter(|other| other.policy.backup.is_none());
         let bare = listed_names(bare.map(|other| other.to_sentence()));
         let what = self.what;
         let mut why = "";
-        let reason = if all.is_empty() {
-            return None;
-        } else if !bare.is_empty() {
+        let reason = if !bare.is_empty() {
             sentence!(
                 "{what} is backed up without {bare}, which its task writes too; back that up as \
-                 well, or {APART}",
+                 well, or {apart}",
                 what,
                 bare,
-                APART
+                apart
             )
         } else if policy.pause_max.is_zero() {
             sentence!(
                 "{what} is not backed up at one instant with {all}, as it has `--max-pause 0`; \
-                 allow a pause, or {APART}",
+                 allow a pause, or {apart}",
                 what,
                 all,
-                APART
+                apart
             )
         } else {
             why = volume.status.backups.last_success.as_ref()?.made.split.as_ref()?;
             sentence!(
                 "the last backup of {what} was not made at one instant with {all}; repeat it, or \
-                 {APART}",
+                 {apart}",
                 what,
                 all,
-                APART
+                apart
             )
         };
         Some(self.about.warning(Kind::BackupSplit, &reason, self.command).quoting(why).after(GRACE))

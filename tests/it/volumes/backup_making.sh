@@ -56,7 +56,7 @@ group() {
     has 'also writes volume `two`' shoal volume backup one --to "$PWD/one" --min-size 0 --keep-last 1 --keep-all-for 0
     is two tags one with
     soon is one:warning flagged backup_split
-    says 'shoal volume update --apart'
+    says 'shoal volume update --apart two'
 
     # Each volume's command runs before the instant. An instant stays as long as one of the volumes keeps it.
     shoal volume backup two --to "$PWD/two" --min-size 0 --keep-last 2 --keep-all-for 0 --before 'touch /one/before' >output 2>&1

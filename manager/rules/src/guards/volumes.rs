@@ -21,9 +21,9 @@ pub(super) fn warnings(state: &State, id: VolumeId, policy: &VolumePolicy) -> Ve
         let group = volume.status.together.iter().filter_map(|other| state.volume(*other));
         warnings.extend(group.filter(|other| other.policy.backup.is_none()).map(|other| {
             format!(
-                "a task also writes volume `{}`, which has no backups: back it up too, or say that \
-                 the two don't belong together with `shoal volume update --apart`",
-                other.name
+                "a task also writes volume `{0}`, which has no backups: back it up too, or say that \
+                 the two don't belong together with `shoal volume update --apart {1}`",
+ other.name, crate::arguments::volume(state, other)
             )
         }));
     }
