@@ -12,10 +12,21 @@ pub(super) fn restored(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) ->
     let at = cluster.spec.restored_at()?;
     let has_backups = cluster.backup_policy.is_some()
         || inputs.state.volumes().any(|volume| volume.policy.backup.is_some());
+    let of_volumes = inputs.state.volumes().map(|volume| &volume.status.backups);
+    let mut ledgers = of_volumes.chain([&cluster.backups]).filter_map(|it| it.ledger.as_ref());
+    let is_original_alive =
+        ledgers.any(|ledger| ledger.inventory.unknown.is_some_and(|found| found.newest_at > at));
+    let advice = if is_original_alive {
+        "the original has made backups since, so do not run `shoal swarm backup --accept` here \
+         unless you have switched it off for good"
+    } else {
+        "if the original is gone for good, say so with `shoal swarm backup --accept`"
+    };
     let reason = sentence!(
         "this cluster was restored at {time} and may be a drill, so it makes backups but removes \
-         none; if the original is gone for good, say so with `shoal swarm backup --accept`",
-        time = Sentence::public(at.format("%F %R UTC"))
+         none; {advice}",
+        time = Sentence::public(at.format("%F %R UTC")),
+        advice
     );
     let command = Sentence::public("shoal volume ls --cluster");
     has_backups.then(|| about.warning(Kind::ClusterRestored, &reason, &command))
@@ -38,8 +49,13 @@ pub(super) fn differences(
     // A restored state can't know the backups that were made after it.
     let restored_at = inputs.state.cluster().and_then(|cluster| cluster.spec.restored_at());
     let unknown = inventory.unknown.filter(|found| Some(found.newest_at) > restored_at);
-    let unknown =
-        unknown.map(|found| warning(Kind::BackupsUnknown, unremembered(subject, found, argument)));
+    let unknown = unknown.map(|found| {
+        let reason = match restored_at {
+            Some(_) => of_original(subject, found),
+            None => unremembered(subject, found, argument),
+        };
+        warning(Kind::BackupsUnknown, reason)
+    });
     let drill = inventory.of_drills.filter(|found| inputs.now.since(found.newest_at) < DAY);
     let drill = drill.map(|found| {
         warning(Kind::BackupsUnknown, drilled(subject, found)).graded(Severity::Notice, true)
@@ -66,6 +82,16 @@ fn unremembered(subject: &Protected<'_>, found: Sighting, argument: Option<&Sent
         restore,
         newest = Sentence::public(found.newest.to_string()),
         command = subject.command
+    )
+}
+
+fn of_original(subject: &Protected<'_>, found: Sighting) -> Sentence {
+    sentence!(
+        "the repository of {what} has {found} that this restored cluster does not remember, so the \
+         original has run on; that is expected in a drill, and after a real loss it has newer data \
+         than this cluster",
+        what = subject.what,
+        found = Sentence::public(found.to_string())
     )
 }
 
