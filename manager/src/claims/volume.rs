@@ -166,7 +166,11 @@ fn standby_copy(
     let known = stored.as_of.filter(|_| serial >= stored.serial);
     let is_replaced =
         report.copy_epoch.is_some_and(|epoch| epoch < volume.status.history_first_epoch);
-    let age = report.copy_age.filter(|_| !is_replaced);
+    // A copy with a serial is judged by its epoch alone. After a reboot with a wrong clock it seems
+    // arbitrarily old, and may still be the newest data that there is.
+    let began_at = volume.status.history_began_at;
+    let is_of_history = |age: &Duration| serial.is_some() || ago(now, *age) >= began_at;
+    let age = report.copy_age.filter(|age| !is_replaced && is_of_history(age));
     let as_of = age.and_then(|age| copy_time(volume, known, age, now));
     let is_stored = as_of.is_some() && state.feature_level() >= level::V0_2;
     let snapshots = report.copy_snapshots.iter().take(SNAPSHOTS_MAX).filter(|_| is_stored);
@@ -257,10 +261,12 @@ fn made(reported: MadeBackup) -> MadeBackup {
         lacks_earlier,
         inventory,
         is_append_only,
+        namesake,
     } = reported;
     MadeBackup {
         lacks_earlier,
         is_append_only,
+        namesake,
         snapshot: printable_bytes(&snapshot, NAME_BYTES_MAX),
         size_bytes: size_bytes.min(BYTES_MAX),
         added_bytes: added_bytes.min(BYTES_MAX),
@@ -283,24 +289,23 @@ fn is_bounded(inventory: &Inventory) -> bool {
     inventory.present.len().max(inventory.missing.len()) <= NOTED_MAX
 }
 
-/// The moment of a copy of this age, by the leader's clock. `None`: it holds data that has been
-/// replaced since.
+/// The moment of a copy of this age, by the leader's clock.
 fn copy_time(
     volume: &Volume,
     stored: Option<Timestamp>,
     age: Duration,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    let ago = |age: Duration| Timestamp::from_unix(now.since(Timestamp(0)).saturating_sub(age));
-    if ago(age) < volume.status.history_began_at {
-        return None;
-    }
-    let as_of = ago(age.saturating_add(REPORT_DELAY));
+    let as_of = ago(now, age.saturating_add(REPORT_DELAY));
     let step = COPY_JITTER.min(volume.policy.copies.as_ref()?.every / 2);
     // After a restart a node knows only its last transfer, not that the volume has been idle since.
     // A stored time in the future is from a clock that was wrong.
     let stays = |it: &Timestamp| as_of.since(*it) < step && *it <= now;
     Some(stored.filter(stays).unwrap_or(as_of))
+}
+
+fn ago(now: Timestamp, age: Duration) -> Timestamp {
+    Timestamp::from_unix(now.since(Timestamp(0)).saturating_sub(age))
 }
 
 fn error(ReportedError { message }: ReportedError) -> ReportedError {

@@ -68,7 +68,7 @@ pub(super) fn of_volume(
     });
     let [unknown, missing] = ledgers::differences(inputs, subject, backups, Some(argument));
     vec![
-        unknown,
+        subject.begun_empty(backups, argument).or(unknown),
         missing,
         late.map(|finding| finding.graded(Severity::Notice, is_starting)),
         subject.damaged(&backups.checks).or_else(|| subject.begun_anew(backups, argument)),
@@ -173,6 +173,21 @@ impl Protected<'_> {
             REPAIR_ADVICE
         );
         Some(self.with_check(Kind::RepositoryDamaged, &reason).quoting(damage))
+    }
+
+    fn begun_empty(&self, backups: &Backups, argument: &Sentence) -> Option<Finding> {
+        let snapshot = Sentence::public(backups.overlooked?.to_string());
+        let reason = sentence!(
+            "{what} has begun empty, but its repository has backups of an earlier volume of that \
+             name; get that data with `shoal volume restore {argument} --snapshot {snapshot}`, or \
+             go on without it with `{command} --accept`",
+            what = self.what,
+            argument,
+            snapshot,
+            command = self.command
+        );
+        let command = sentence!("shoal volume backups {argument}", argument);
+        Some(self.about.warning(Kind::BackupsUnknown, &reason, &command))
     }
 
     fn begun_anew(&self, backups: &Backups, argument: &Sentence) -> Option<Finding> {

@@ -120,7 +120,7 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "This cluster never removes those backups, and restores one only if you name it."
         }
         (Kind::BackupsUnknown, ..) => {
-            "The live data may be older than those backups. No backup is removed meanwhile."
+            "The live data may lack what those backups have. They are not removed meanwhile."
         }
         (Kind::BackupsMissing, ..) => {
             "The live data is not affected, but something else deletes from the repository. No backup is removed meanwhile."

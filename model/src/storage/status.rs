@@ -209,6 +209,9 @@ pub struct Backups {
     /// The first backup could not wait until the volume's service had settled, so another follows.
     #[serde(default, with = "Added::<10, 360>")]
     pub is_provisional: bool,
+    /// The volume has begun empty beside this backup of its name, and nobody has chosen that.
+    #[serde(default, with = "Added::<10, 368>")]
+    pub overlooked: Option<super::ledger::ShortId>,
     /// `None` until a backup or a check has ended at feature level 10.
     #[serde(default, with = "Added::<10, 310>")]
     pub ledger: Option<Box<Ledger>>,
@@ -383,6 +386,9 @@ pub struct MadeBackup {
     /// The repository has refused to delete a file, so old backups stay in it.
     #[serde(default, with = "Added::<10, 342>")]
     pub is_append_only: bool,
+    /// With a first backup: the newest snapshot of another volume of the same name.
+    #[serde(default, with = "Added::<10, 367>")]
+    pub namesake: Option<super::ledger::ShortId>,
 }
 
 impl From<&BackupRecord> for KnownBackup {

@@ -13,10 +13,10 @@ use shoal_model::error::chain;
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::feed::VolumeOrder;
-use shoal_model::volume::ledger::DiskNote;
+use shoal_model::volume::ledger::{DiskNote, ShortId};
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::volume::{BackupPolicy, Repository, VolumeStatus};
-use shoal_model::{OperationId, Timestamp};
+use shoal_model::{OperationId, Timestamp, Volume};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,10 +91,22 @@ pub(crate) async fn make(context: &Context, home: &Path, id: OperationId) -> Res
     let removal = receipt.hand_in(made.as_ref().ok().cloned(), review).await;
     let mut made = MadeBackup { split, lacks_earlier: begun.is_some(), ..made? };
     made.is_append_only = restic.is_append_only();
+    made.namesake = namesake(&restic, volume).await;
     for warning in begun.into_iter().chain(after.err().map(|err| chain(&err))).chain(removal) {
         made.warn(&warning);
     }
     Ok(made)
+}
+
+/// With the first backup of a stack's volume, looks for the newest one of an earlier volume of that
+/// name. The deployment may have had no answer from the repository.
+async fn namesake(restic: &Restic, volume: &Volume) -> Option<ShortId> {
+    if volume.status.backups.last_success.is_some() || volume.stack().is_none() {
+        return None;
+    }
+    let named = restic.snapshots(&format!("{NAME}={}", volume.name), false).await.ok()?;
+    let own = Some(volume.id.to_string());
+    ShortId::of(&named.iter().rfind(|snapshot| snapshot.tag(ID) != own)?.id)
 }
 
 /// Checks the volume's repository.

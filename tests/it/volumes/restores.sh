@@ -267,13 +267,24 @@ STACK
     script -qec "$SHOAL --host $DOCKER_HOST stack deploy -c shop.yaml shop" /dev/null <<<empty
     first_backup
     is 'new new' marks shop_data shop_wal
+    lacks 'has begun empty' shoal status
 
     # The cluster goes on without the client, and the command can be repeated.
     lose_all
-    refused 'from several sources' deploy --restore
+    refused 'must name the right one' deploy
     has 'Volume `shop_wal` gets snapshot' deploy --restore="$good" --detach
     deploy --restore="$good"
     is 'orders orders' shoal svc exec shop_db cat /data/mark /wal/mark
+
+    # The repository is away during the deployment, and the first backup finds what it has.
+    lose_all
+    mv "$RESTIC_REPOSITORY" away
+    deploy --detach
+    mv -T away "$RESTIC_REPOSITORY"
+    soon refused 'has begun empty' shoal status
+    settled shop_data shop_wal
+    shoal volume restore shop_data --snapshot "$good"
+    soon lacks 'has begun empty' shoal status
 }
 
 leftovers() { on "$1" eval 'shoal ps -aq -f name=shoal-rehearsal; shoal volume ls -q -f name=shoal-rehearsal'; }

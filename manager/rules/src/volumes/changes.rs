@@ -89,6 +89,7 @@ pub fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Option<Sto
 pub fn forget_history(volume: &mut Volume, epoch: u64, now: Timestamp) {
     let status = &mut volume.status;
     status.history_first_epoch = epoch;
+    status.backups.overlooked = None;
     (status.history_began_at, status.size_bytes) = (now, None);
     for copy in &mut status.copies {
         copy.as_of = None;

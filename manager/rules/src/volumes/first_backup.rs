@@ -84,6 +84,16 @@ pub fn settled_at(state: &State, volume: &Volume, listening: Listening) -> Optio
     times.into_iter().max().or((!needs_task).then(|| volume.meta.created_at.plus(WAIT_MIN)))
 }
 
+/// Whether older backups of the volume's name, which its first backup finds, are news to the user.
+pub fn has_begun_empty_unasked(state: &State, volume: &Volume) -> bool {
+    let stack = volume.stack().and_then(|name| state.stack_by_name(name));
+    is_declared(state, volume)
+        && volume.status.history_first_epoch == 0
+        && volume.status.history.known.is_empty()
+        && stack.is_none_or(|stack| !stack.deployment.options.ignore_existing_data)
+        && state.volumes().all(|other| other.id == volume.id || other.name != volume.name)
+}
+
 fn is_declared(state: &State, volume: &Volume) -> bool {
     let both = volume.declared.backup.as_ref().zip(volume.policy.backup.as_ref());
     both.is_some_and(|(declared, own)| declared.repository.location == own.repository.location)

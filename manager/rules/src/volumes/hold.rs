@@ -51,6 +51,7 @@ pub fn accept(
 
 /// The maker of an unknown snapshot may have had a clock that was ahead.
 fn accept_all(backups: &mut Backups, now: Timestamp) {
+    backups.overlooked = None;
     let ledger = backups.ledger_mut();
     ledger.accept(ledger.inventory.unremembered().map_or(now, |found| found.newest_at.max(now)));
 }

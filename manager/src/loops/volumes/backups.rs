@@ -156,6 +156,9 @@ fn record(
         volume.status.rehearsals.last_success = None;
         volume.status.rehearsals.since = None;
     }
+    if made.namesake.is_some() && first_backup::has_begun_empty_unasked(inputs.state, volume) {
+        volume.status.backups.overlooked = made.namesake;
+    }
     let backups = &mut volume.status.backups;
     backups.shrinkage = backups.shrinkage_after(made.size_bytes, policy.size_bytes_min);
     if let Some(shrinkage) = &backups.shrinkage {
