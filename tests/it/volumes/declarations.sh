@@ -67,6 +67,8 @@ END
     done
     has 'shoal stack rollback --to 1 --include bank_db bank' shoal stack rollback bank
     has V=1 within bank_web env
+    refused 'serve older data' shoal svc rollback bank_db
+    refused 'serve older data' shoal svc rollback --to 1 bank_db
     is 'rows-2 for-2' within bank_db sh -c 'ls /data; cat /tuning'
     refused 'has no service' shoal stack rollback --to 1 --include bd bank
     shoal stack rollback --to 1 --include bank_db bank
@@ -81,7 +83,7 @@ one_writer() {
     shop other 'name: shop_data'
     refused 'x-one-writer: false' deploy -c other.yaml second
     shoal volume update --one-writer=false shop_data
-    lacks 'several tasks' shoal svc update --plan --replicas 2 shop_postgres
+    soon lacks 'several tasks' shoal svc update --plan --replicas 2 shop_postgres
     shoal volume update --one-writer shop_data
     refused 'only one writer' create more --mount $mount busybox sleep 999
     refused 'only one writer' create more --mode global --mount $mount busybox sleep 999

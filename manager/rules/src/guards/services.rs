@@ -86,7 +86,7 @@ fn other_volume_warnings(before: &ServiceSpec, spec: &ServiceSpec) -> Vec<String
         (is_replaced && !name.is_empty() && spec.task.mount_of(name).is_none()).then(|| {
             format!(
                 "`{}` no longer has volume `{name}` at {}, and starts without that data. The volume stays: if this is \
-                 not meant, roll the change back",
+                 not meant, mount it there again",
                 spec.name,
                 escaped(&old.target)
             )

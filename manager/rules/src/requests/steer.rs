@@ -3,6 +3,7 @@
 
 use super::service::check_data;
 use crate::service::{live_service, pinned, update, written};
+use crate::volumes::mount_changes;
 use crate::volumes::protection::for_rollback;
 use crate::{Failure, canary};
 use shoal_model::command::StoreAction;
@@ -123,6 +124,7 @@ pub fn roll_back_to(
         );
         Failure::new(ErrorCode::NotFound, message)
     })?;
+    mount_changes::check_rollback(state, &history::restored(&version.spec, &stored.spec))?;
     restore(state, stored, &version, repeated, now)
 }
 

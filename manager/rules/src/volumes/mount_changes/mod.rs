@@ -127,8 +127,10 @@ impl<'a> MountChanges<'a> {
     }
 }
 
-/// Refuses to roll one service back to `spec`, if an anonymous volume would replace its data.
+/// Refuses to roll one service back to `spec`, if an anonymous or an earlier volume would replace
+/// its data.
 pub(crate) fn check_rollback(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
+    refuse_earlier_data(state, spec)?;
     let is_lost = |left: &LeftData<'_>| {
         spec.task.lifecycle == Lifecycle::Compose
             && anonymous::is_expected(state, spec, left.target) == Some(true)
@@ -140,6 +142,33 @@ pub(crate) fn check_rollback(state: &State, spec: &ServiceSpec) -> Result<(), Fa
             left.loss(state, &PathAnswers::new())
         )))
     })
+}
+
+/// After a database's upgrade, the old version would serve the old volume as if nothing were
+/// missing. An update that has not completed can still be undone.
+fn refuse_earlier_data(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
+    let name = &spec.name;
+    let Some(stored) = state.service_by_name(name) else { return Ok(()) };
+    let update = stored.update_status.as_ref().map(|status| status.state);
+    if update.is_some_and(|update| update.is_moving() || update.is_paused()) {
+        return Ok(());
+    }
+    let answers = PathAnswers::new();
+    let replaced = left::of_service(state, spec).into_iter().find(|left| {
+        matches!(left.source, DataSource::Volume { .. })
+            && left.successor.is_some()
+            && !left.nodes_with_data(&answers).is_empty()
+    });
+    let Some(left) = replaced else { return Ok(()) };
+    let stack = stored.stack().filter(|stack| state.stack_by_name(stack).is_some());
+    let by_stack =
+        stack.map(|stack| format!("`shoal stack rollback --include {name} {stack}`, or "));
+    Err(Failure::precondition(format!(
+        "{}, and serve older data. If you mean that, use {}`shoal svc update` with the earlier \
+         `--image` and `--mount-add`",
+        left.loss(state, &answers),
+        by_stack.unwrap_or_default()
+    )))
 }
 
 /// Says where the data stays that the service no longer gets with `spec`, through any client.
