@@ -149,8 +149,15 @@ impl FakeEngine {
         runs.filter(|one| one.volumes.contains(volume)).map(|one| one.deadline.is_some()).collect()
     }
 
-    /// A task never gets an empty volume in the place of its data.
+    /// A task never gets an empty volume or replaced data in the place of its own.
     fn check_volumes(&self, task: &Task) -> Result<(), RuntimeError> {
+        for used in &task.volumes {
+            let stamp = self.with_volumes(|disk| disk.local.get(&used.name)?.stamp);
+            if stamp.is_some_and(|stamp| used.is_replaced(stamp.volume_id, stamp.epoch)) {
+                let reason = format!("volume `{}` is outdated", used.name);
+                return Err(RuntimeError::Withheld { reason });
+            }
+        }
         let mut wanted = task.volumes.iter().filter(|volume| volume.must_exist);
         match self.with_volumes(|disk| wanted.find(|one| !disk.local.contains_key(&one.name))) {
             Some(lost) => {

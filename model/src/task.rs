@@ -343,6 +343,17 @@ pub struct VolumeAttachment {
     /// Whether the volume has existed before. If so, and the node does not find it, the task is
     /// rejected.
     pub must_exist: bool,
+    /// The volume's epoch when the task was assigned, if there has been an earlier one.
+    #[serde(default, with = "Added::<10, 302>")]
+    pub epoch: Option<u64>,
+}
+
+impl VolumeAttachment {
+    /// Whether data with this stamp had been replaced before the task was assigned. A disk that was
+    /// put back to a snapshot may have such data under the volume's name.
+    pub fn is_replaced(&self, volume_id: VolumeId, epoch: u64) -> bool {
+        volume_id == self.volume_id && Some(epoch) < self.epoch
+    }
 }
 
 /// A task.

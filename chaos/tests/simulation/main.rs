@@ -72,7 +72,8 @@ mod ci {
 
     #[test]
     fn clones_and_disks_that_go_back_make_no_second_writer_and_lose_no_newer_data() {
-        let seed = number("SHOAL_SEED").unwrap_or(1);
+        // With this seed, a task started on data that a node had from an earlier time as holder.
+        let seed = number("SHOAL_SEED").unwrap_or(1_798_863_216_744);
         run(move |trace| simulate_console(seed, trace));
     }
 

@@ -12,7 +12,7 @@ use shoal_model::task::VolumeAttachment;
 use shoal_model::volume::{SlotName, USED_BY_MAX};
 use shoal_model::{
     NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId,
-    is_named_after, template,
+    is_named_after, level, template,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -100,6 +100,8 @@ impl Transaction<'_> {
                 return Err(Rejection::DoesNotFit { task_id: task.id, node_id, reason });
             }
             let existing = self.state.volume_by_name(node_id, name);
+            let has_level = self.state.feature_level() >= level::V0_3;
+            let epoch = existing.map(|volume| volume.epoch).filter(|epoch| has_level && *epoch > 1);
             let (id, must_exist) = match existing {
                 // A node can make a shared volume again from a mount that describes it. A bare name
                 // would give an empty one.
@@ -126,7 +128,12 @@ impl Transaction<'_> {
                     }
                 });
             }
-            attachments.push(VolumeAttachment { volume_id: id, name: name.to_owned(), must_exist });
+            attachments.push(VolumeAttachment {
+                volume_id: id,
+                name: name.to_owned(),
+                must_exist,
+                epoch,
+            });
         }
         Ok(attachments)
     }

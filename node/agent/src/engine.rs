@@ -184,6 +184,7 @@ impl EngineRuntime {
     }
 
     /// The engine would create a missing volume, and the task would then run without its data.
+    /// Nor may it run on replaced data, before the order that closes the volume has arrived.
     async fn check_volumes(&self, task: &Task) -> Result<(), RuntimeError> {
         for volume in task.volumes.iter().filter(|volume| volume.must_exist) {
             match self.engine.volume_inspect(&volume.name).await {
@@ -199,6 +200,17 @@ impl EngineRuntime {
                     return Err(RuntimeError::Rejected { reason });
                 }
                 Err(err) => return Err(error(err)),
+            }
+        }
+        for volume in task.volumes.iter().filter(|volume| volume.epoch.is_some()) {
+            let name = &volume.name;
+            let local = self.engine.volume_local(name).await.map_err(error)?;
+            let stamp = local.and_then(|local| local.stamp);
+            if stamp.is_some_and(|stamp| volume.is_replaced(stamp.volume_id, stamp.epoch)) {
+                let reason = format!(
+                    "this node has only outdated data of volume `{name}`; see `shoal status`"
+                );
+                return Err(RuntimeError::Withheld { reason });
             }
         }
         shared_volumes::check(&self.engine, task).await

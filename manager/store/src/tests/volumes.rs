@@ -183,6 +183,7 @@ fn user(volumes: &[&Volume]) -> Task {
             volume_id: *id,
             name: name.clone(),
             must_exist: true,
+            epoch: None,
         });
     }
     task

@@ -16,6 +16,7 @@ fn with_volume(id: TaskId) -> Task {
         volume_id: VolumeId::from_bits(1),
         name: "data".to_owned(),
         must_exist: false,
+        epoch: None,
     };
     Task { id, volumes: vec![volume], ..task() }
 }

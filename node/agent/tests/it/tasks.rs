@@ -176,6 +176,7 @@ fn rejected() {
             volume_id: VolumeId::from_bits(1),
             name: "data".to_owned(),
             must_exist: true,
+            epoch: None,
         }];
         let reason = refusal(&runtime, &missing).await;
         assert!(

@@ -69,6 +69,7 @@ pub(super) fn user(volumes: &[&Volume]) -> Task {
         volume_id: volume.id,
         name: volume.name.clone(),
         must_exist: true,
+        epoch: None,
     });
     Task {
         slot: SLOT.slot,
