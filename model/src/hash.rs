@@ -1,7 +1,11 @@
 //! Computing digests.
+//!
+//! Whole images pass through here. On a processor without instructions for SHA-256, ring's
+//! assembly is much faster than the portable code of the crate `sha2`.
 
 use crate::digest::{Algorithm, Digest};
-use sha2::{Digest as _, Sha256, Sha512};
+use ring::digest::{Context, SHA256, SHA512};
+use std::fmt;
 
 /// Hashes `bytes` in one step.
 pub fn sha256(bytes: impl AsRef<[u8]>) -> Digest {
@@ -11,35 +15,41 @@ pub fn sha256(bytes: impl AsRef<[u8]>) -> Digest {
 }
 
 /// A running hash.
-#[derive(Debug, Clone)]
-pub enum Hasher {
-    Sha256(Sha256),
-    Sha512(Box<Sha512>),
+#[derive(Clone)]
+pub struct Hasher {
+    algorithm: Algorithm,
+    context: Box<Context>,
 }
 
 impl Hasher {
     /// Starts with no bytes.
     pub fn new(algorithm: Algorithm) -> Self {
-        match algorithm {
-            Algorithm::Sha256 => Self::Sha256(Sha256::new()),
-            Algorithm::Sha512 => Self::Sha512(Box::new(Sha512::new())),
-        }
+        let context = Context::new(match algorithm {
+            Algorithm::Sha256 => &SHA256,
+            Algorithm::Sha512 => &SHA512,
+        });
+        Self { algorithm, context: Box::new(context) }
     }
 
     /// Adds bytes.
     pub fn update(&mut self, bytes: &[u8]) {
-        match self {
-            Self::Sha256(hasher) => hasher.update(bytes),
-            Self::Sha512(hasher) => hasher.update(bytes),
-        }
+        self.context.update(bytes);
     }
 
     /// The digest of everything added.
     pub fn finish(self) -> Digest {
-        match self {
-            Self::Sha256(hasher) => Digest::from_sha256(hasher.finalize().into()),
-            Self::Sha512(hasher) => Digest::from_sha512(hasher.finalize().into()),
+        let hash = self.context.finish();
+        let byte = |at: usize| hash.as_ref()[at];
+        match self.algorithm {
+            Algorithm::Sha256 => Digest::from_sha256(std::array::from_fn(byte)),
+            Algorithm::Sha512 => Digest::from_sha512(std::array::from_fn(byte)),
         }
+    }
+}
+
+impl fmt::Debug for Hasher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Hasher").field(&self.algorithm).finish()
     }
 }
 

@@ -248,6 +248,7 @@ impl Spool {
                             break;
                         }
                         stage.write(data)?;
+                        stage.write_back();
                         tar.consume(count);
                     }
                     Part::File(stage.finish().closed())

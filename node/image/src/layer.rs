@@ -140,16 +140,17 @@ pub(crate) fn stage_layer(
     {
         return Err(LayerError::BlobDigest { expected, found: blob_digest });
     }
+    let diff_id = unpacked.diff_id.unwrap_or_else(|| blob_digest.clone());
     if let Some(expected) = job.diff_id
-        && expected != unpacked.diff_id
+        && expected != diff_id
     {
-        return Err(LayerError::DiffId { expected, found: unpacked.diff_id });
+        return Err(LayerError::DiffId { expected, found: diff_id });
     }
     Ok(StagedLayer {
         blob,
         blob_digest,
         blob_bytes,
-        diff_id: unpacked.diff_id,
+        diff_id,
         media_type: unpacked.compression.media_type(),
         info: unpacked.info,
         unpacked: unpacked.unpacked,
@@ -165,7 +166,8 @@ fn set_root_mode(tree: &std::path::Path) -> Result<(), ContentError> {
 }
 
 struct Decoded {
-    diff_id: Digest,
+    /// `None` if it is the digest of the blob, as for a tar that is not compressed.
+    diff_id: Option<Digest>,
     compression: Compression,
     info: SnapshotInfo,
     unpacked: Unpacked,
@@ -180,11 +182,12 @@ fn decode_and_unpack(
     let magic = magic(intake).map_err(LayerError::Read)?;
     let compression =
         Compression::of(&magic).map_err(|err| LayerError::Compression { name: err.program })?;
+    let is_same_as_blob = compression == Compression::None && algorithm == intake.algorithm;
     let whole = Cursor::new(magic).chain(&mut *intake);
     let decoder = compression.decoder(whole).map_err(LayerError::Read)?;
     let mut counted = Counted {
         inner: decoder,
-        hasher: Hasher::new(algorithm),
+        hasher: (!is_same_as_blob).then(|| Hasher::new(algorithm)),
         bytes: 0,
         bytes_max: limits.total_bytes_max,
         over: false,
@@ -199,7 +202,7 @@ fn decode_and_unpack(
         }));
     }
     let unpacked = unpacked?;
-    let diff_id = hasher.finish();
+    let diff_id = hasher.map(Hasher::finish);
     Ok(Decoded {
         diff_id,
         compression,
@@ -240,6 +243,7 @@ struct Intake {
     chunk: Bytes,
     file_buffer: Vec<u8>,
     stage: Option<BlobStage>,
+    algorithm: Algorithm,
     hasher: Option<Hasher>,
     bytes: u64,
     bytes_max: Option<u64>,
@@ -261,6 +265,7 @@ impl Intake {
             chunk: Bytes::new(),
             file_buffer: vec![0; READ_BYTES],
             hasher: stage.is_none().then(|| Hasher::new(algorithm)),
+            algorithm,
             stage,
             bytes: 0,
             bytes_max: None,
@@ -368,7 +373,7 @@ impl Read for Intake {
 /// The decompressed bytes, hashed and bounded.
 struct Counted<R> {
     inner: R,
-    hasher: Hasher,
+    hasher: Option<Hasher>,
     bytes: u64,
     bytes_max: u64,
     over: bool,
@@ -377,7 +382,9 @@ struct Counted<R> {
 impl<R: Read> Read for Counted<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
-        self.hasher.update(&buffer[..count]);
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(&buffer[..count]);
+        }
         self.bytes += count as u64;
         if self.bytes > self.bytes_max {
             self.over = true;
