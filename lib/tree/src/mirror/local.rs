@@ -4,7 +4,7 @@
 use super::known::Directory;
 use super::pass::{Limits, Pass, Summary};
 use super::reader::{self, Target};
-use super::step::{Digest, Step};
+use super::step::{Digest, HashFunction, Step};
 use super::writer::Writer;
 use std::fs::File;
 use std::io;
@@ -42,7 +42,7 @@ impl Local {
 
 impl Target for Writer<'_> {
     fn step(&mut self, step: Step) -> io::Result<()> {
-        Writer::step(self, step, &[])
+        Writer::step(self, step, &[], HashFunction::Blake3)
     }
 
     fn piece(

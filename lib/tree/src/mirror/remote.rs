@@ -2,6 +2,7 @@
 //!
 //! 1. The sender names the pass that it completed last. If the receiver's last pass was another, it
 //!    answers with its own tree as steps without content, so that the sender knows what is there.
+//!    The two also agree on their hash function here.
 //! 2. The sender sends its steps. The receiver reads back every piece of a changed file, sent or
 //!    not, and compares it with the sender's digest. It syncs, and confirms.
 
@@ -9,11 +10,12 @@ use super::files::{self, DEPTH_MAX, invalid};
 use super::known::{self, Directory, Known, Room};
 use super::pass::{Limits, Pass, Summary};
 use super::reader;
-use super::step::Step;
+use super::step::{HashFunction, Step};
 use super::wire::{Stream, Wire};
 use super::writer::Writer;
 use ring::rand::{SystemRandom, generate};
 use serde::{Deserialize, Serialize};
+use shoal_model::codec::Added;
 use std::io;
 use std::path::PathBuf;
 
@@ -24,16 +26,21 @@ pub(super) struct Begin {
     pub(super) pass: Pass,
     pub(super) id: PassId,
     pub(super) previous: Option<PassId>,
+    /// The sender understands [`Answer::Blake3`].
+    #[serde(default, with = "Added::<10, 600>")]
+    pub(super) knows_blake3: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Answer {
+pub(super) enum Answer {
     /// The destination is as the previous pass left it.
     Unchanged,
     /// The steps of the destination follow.
     Listing,
     /// The pass is verified and on the disk.
     Synced,
+    /// The digests of this pass are made with BLAKE3. `Unchanged` or `Listing` follows.
+    Blake3,
 }
 
 /// The source's side. Keep it between passes, also if their streams differ: it knows which files
@@ -69,9 +76,14 @@ impl Sender {
         let id = random.map_err(|_| io::Error::other("there are no random numbers"))?.expose();
         let (previous, known) = self.previous.take().unzip();
         let mut wire = Wire::new(stream, true);
-        wire.send(&Begin { pass, id, previous }, &[])?;
+        wire.send(&Begin { pass, id, previous, knows_blake3: true }, &[])?;
         wire.flush()?;
-        let known = match (wire.receive()?, known) {
+        let mut answer: Answer = wire.receive()?;
+        if answer == Answer::Blake3 {
+            wire.hash = HashFunction::Blake3;
+            answer = wire.receive()?;
+        }
+        let known = match (answer, known) {
             (Answer::Unchanged, Some(known)) => known,
             (Answer::Listing, _) => read_listing(&mut wire, &mut Room::new(), 0, limits)?,
             _ => return Err(invalid("the receiver's answer does not fit")),
@@ -98,6 +110,10 @@ impl Receiver {
     pub fn pass(&mut self, stream: &mut dyn Stream, limits: &Limits) -> io::Result<Pass> {
         let mut wire = Wire::new(stream, false);
         let begin: Begin = wire.receive()?;
+        if begin.knows_blake3 {
+            wire.send(&Answer::Blake3, &[])?;
+            wire.hash = HashFunction::Blake3;
+        }
         if self.previous.take().is_some_and(|own| begin.previous == Some(own)) {
             wire.send(&Answer::Unchanged, &[])?;
         } else {
@@ -109,7 +125,9 @@ impl Receiver {
         let mut data = Vec::new();
         while !writer.is_complete() {
             let step = wire.receive_step(&mut data)?;
-            writer.step(step, &data).map_err(|err| files::about(&writer.path(), &err))?;
+            writer
+                .step(step, &data, wire.hash)
+                .map_err(|err| files::about(&writer.path(), &err))?;
         }
         self.previous = Some(begin.id);
         wire.send(&Answer::Synced, &[])?;

@@ -46,17 +46,41 @@ pub(super) enum Step {
     },
 }
 
-/// Stands for a piece's place and content: the first half of a SHA-256.
+/// Stands for a piece's place and content: 128 bits, made by a [`HashFunction`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Digest(u64, u64);
 
+/// How the two sides of a pass compute digests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum HashFunction {
+    /// Only for a peer that knows no other. It is many times slower on a processor without
+    /// instructions for it, and the tasks wait while the last pass hashes.
+    Sha256,
+    Blake3,
+}
+
+impl HashFunction {
+    /// The digest of the piece `data`, which starts at `offset` in its file.
+    pub(super) fn digest(self, offset: u64, data: &[u8]) -> Digest {
+        let offset = offset.to_le_bytes();
+        match self {
+            Self::Sha256 => {
+                let mut hasher = ring::digest::Context::new(&ring::digest::SHA256);
+                hasher.update(data);
+                hasher.update(&offset);
+                Digest::first_half(hasher.finish().as_ref())
+            }
+            Self::Blake3 => {
+                let hash = blake3::Hasher::new().update(data).update(&offset).finalize();
+                Digest::first_half(hash.as_bytes())
+            }
+        }
+    }
+}
+
 impl Digest {
-    pub(super) fn of(offset: u64, data: &[u8]) -> Self {
-        let mut hasher = ring::digest::Context::new(&ring::digest::SHA256);
-        hasher.update(data);
-        hasher.update(&offset.to_le_bytes());
-        let hash = hasher.finish();
-        let (words, _) = hash.as_ref().as_chunks();
+    fn first_half(hash: &[u8]) -> Self {
+        let (words, _) = hash.as_chunks();
         Self(u64::from_le_bytes(words[0]), u64::from_le_bytes(words[1]))
     }
 }

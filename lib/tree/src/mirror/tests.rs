@@ -1,8 +1,8 @@
 //! Tests of whole passes. Without root they leave out owners, devices and privileged attributes.
 
 use super::attributes::Attributes;
-use super::remote::Begin;
-use super::step::{Digest, PIECE_BYTES_MAX, Step};
+use super::remote::{Answer, Begin};
+use super::step::{HashFunction, PIECE_BYTES_MAX, Step};
 use super::wire::Wire;
 use super::{Limits, Local, Pass, Receiver, Sender, Summary, files};
 use crate::names::path_of;
@@ -102,7 +102,10 @@ impl Site {
     fn receive(&mut self, steps: &[Step]) -> io::Result<Pass> {
         let mut said = io::Cursor::new(Vec::new());
         let mut wire = Wire::new(&mut said, true);
-        wire.send(&Begin { pass: Pass::Last, id: [1; 16], previous: None }, &[])?;
+        wire.send(
+            &Begin { pass: Pass::Last, id: [1; 16], previous: None, knows_blake3: false },
+            &[],
+        )?;
         for step in steps {
             let length =
                 if let Step::Piece { length, is_sent: true, .. } = step { *length } else { 0 };
@@ -146,6 +149,27 @@ fn random_trees_arrive_through_random_changes_and_restarts() {
             site.finish();
         }
     }
+}
+
+#[test]
+fn a_peer_that_knows_only_sha256_sends_and_receives() {
+    let mut site = Site::new();
+    fs::write(site.from.join("file"), [0; 3]).unwrap();
+    let top = Attributes::of(&Root::open(&site.from).unwrap().top().unwrap()).unwrap();
+    let (mut near, mut far) = UnixStream::pair().unwrap();
+    let mut older = Wire::new(&mut far, false);
+    older.send(&Answer::Listing, &[]).unwrap();
+    older.send(&Step::Leave(top), &[]).unwrap();
+    older.send(&Answer::Synced, &[]).unwrap();
+    older.flush().unwrap();
+    site.sender.pass(&mut near, Pass::Last, &Limits::default()).unwrap();
+
+    older.receive::<Begin>().unwrap();
+    let steps = [(); 4].map(|()| older.receive_step(&mut Vec::new()).unwrap());
+    let digest = HashFunction::Sha256.digest(0, &[0; 3]);
+    assert_eq!(steps[1], Step::Piece { offset: 0, length: 3, digest, is_sent: true });
+    site.receive(&steps).unwrap();
+    assert_eq!(witness(&site.path("far")), witness(&site.from));
 }
 
 #[test]
@@ -246,7 +270,7 @@ fn a_hostile_sender_is_refused_and_reaches_nothing_outside() {
     let piece = |offset, length: u32, is_sent| Step::Piece {
         offset,
         length,
-        digest: Digest::of(offset, &vec![0; length as usize]),
+        digest: HashFunction::Sha256.digest(offset, &vec![0; length as usize]),
         is_sent,
     };
     let special = |name: &str, mode, target: &str| Step::Special {
@@ -256,7 +280,12 @@ fn a_hostile_sender_is_refused_and_reaches_nothing_outside() {
         attributes: own(mode),
     };
     let up = || special("a", libc::S_IFLNK, "../outside");
-    let wrong = Step::Piece { offset: 0, length: 1, digest: Digest::of(0, b"x"), is_sent: true };
+    let wrong = Step::Piece {
+        offset: 0,
+        length: 1,
+        digest: HashFunction::Sha256.digest(0, b"x"),
+        is_sent: true,
+    };
     let label = Attributes { xattrs: vec![("security.selinux".into(), vec![1])], ..own(0o700) };
     let cases = [
         vec![open("../outside/canary")],

@@ -4,7 +4,7 @@
 use super::attributes::XATTRS_BYTES_MAX;
 use super::files::invalid;
 use super::reader::Target;
-use super::step::{Digest, PIECE_BYTES_MAX, Step};
+use super::step::{Digest, HashFunction, PIECE_BYTES_MAX, Step};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::codec;
 use std::io::{self, BufReader, Read, Write};
@@ -30,12 +30,14 @@ pub(super) struct Wire<'a> {
     named_bytes: usize,
     /// Whether pieces that the peer lacks are sent.
     has_content: bool,
+    /// SHA-256, until the sides have agreed on another.
+    pub(super) hash: HashFunction,
 }
 
 impl<'a> Wire<'a> {
     pub(super) fn new(stream: &'a mut dyn Stream, has_content: bool) -> Self {
         let stream = BufReader::with_capacity(BATCH_BYTES, stream);
-        Self { stream, batch: Vec::new(), named_bytes: 0, has_content }
+        Self { stream, batch: Vec::new(), named_bytes: 0, has_content, hash: HashFunction::Sha256 }
     }
 
     pub(super) fn send(&mut self, value: &impl Serialize, data: &[u8]) -> io::Result<()> {
@@ -101,7 +103,7 @@ impl Target for Wire<'_> {
         data: &[u8],
         known: &[Digest],
     ) -> io::Result<(bool, Option<Digest>)> {
-        let digest = Digest::of(offset, data);
+        let digest = self.hash.digest(offset, data);
         let is_sent = self.has_content && known.binary_search(&digest).is_err();
         self.named_bytes += if is_sent { 0 } else { data.len() };
         let step = Step::Piece { offset, length: data.len() as u32, digest, is_sent };

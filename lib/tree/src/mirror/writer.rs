@@ -4,7 +4,7 @@
 use super::attributes::Attributes;
 use super::files::{self, DEPTH_MAX, NAMES_BYTES_MAX, invalid};
 use super::pass::{ENTRY_WEIGHT_BYTES, Limits};
-use super::step::{Digest, PIECE_BYTES_MAX, Step};
+use super::step::{HashFunction, PIECE_BYTES_MAX, Step};
 use crate::confined::remove;
 use crate::disk::{WRITE_BACK_BYTES, start_write_back};
 use crate::names::join;
@@ -84,8 +84,8 @@ impl<'a> Writer<'a> {
         self.levels.iter().fold(Vec::new(), |path, level| join(&path, &level.name))
     }
 
-    /// `data` belongs to a piece that is sent.
-    pub(super) fn step(&mut self, step: Step, data: &[u8]) -> io::Result<()> {
+    /// `data` belongs to a piece that is sent. `hash` has made the digest of a piece.
+    pub(super) fn step(&mut self, step: Step, data: &[u8], hash: HashFunction) -> io::Result<()> {
         self.limits.check()?;
         match step {
             Step::Enter(name) => self.enter(&name),
@@ -108,7 +108,7 @@ impl<'a> Writer<'a> {
                     self.write(offset, data)?;
                 }
                 match self.read(offset, length as usize)? {
-                    Some(stored) if Digest::of(offset, stored) == digest => Ok(()),
+                    Some(stored) if hash.digest(offset, stored) == digest => Ok(()),
                     _ => Err(invalid("the copy differs from the original")),
                 }
             }
