@@ -3,6 +3,7 @@
 use crate::Switch;
 use crate::error::PlaygroundError;
 use crate::host::{DaemonOptions, Host};
+use crate::size::HostSize;
 use crate::state::{State, cgroup_root};
 use crate::switch::host_address;
 use std::path::PathBuf;
@@ -132,6 +133,25 @@ impl Cluster {
         }
         host.shut_down().await?;
         host.make_disk().await?;
+        self.reboot(name).await
+    }
+
+    /// Shuts a host down, and starts it again as a smaller one. What `size` leaves out stays as it
+    /// is.
+    ///
+    /// # Errors
+    /// When `size` has a disk and the host has one already, or the host does not come up.
+    pub async fn resize(&mut self, name: &str, size: HostSize) -> Result<(), PlaygroundError> {
+        let host = self.state.host_mut(name)?;
+        host.shut_down().await?;
+        host.size = HostSize {
+            memory_bytes: size.memory_bytes.or(host.size.memory_bytes),
+            pids: size.pids.or(host.size.pids),
+            disk_bytes: size.disk_bytes.or(host.size.disk_bytes),
+        };
+        if size.disk_bytes.is_some() {
+            host.make_disk().await?;
+        }
         self.reboot(name).await
     }
 

@@ -12,7 +12,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// The size of a disk. Only what is written takes space on this machine.
+/// The usual size of a disk. Only what is written takes space on this machine.
 pub(crate) const DISK_BYTES: u64 = 64 << 30;
 
 const LOOP_MAJOR: u64 = 7;

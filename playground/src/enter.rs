@@ -184,6 +184,7 @@ fn enter(args: &EnterArgs) -> io::Result<u8> {
     let ipc = open("ipc")?;
     let net = open("net")?;
     let mnt = open("mnt")?;
+    crate::size::share_limits(args.init_pid)?;
     setns(pid, CloneFlags::CLONE_NEWPID)?;
     setns(uts, CloneFlags::CLONE_NEWUTS)?;
     setns(ipc, CloneFlags::CLONE_NEWIPC)?;

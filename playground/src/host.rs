@@ -1,6 +1,7 @@
 //! One host: its init, its daemon, commands in it.
 
 use crate::error::PlaygroundError;
+use crate::size::HostSize;
 use crate::{cgroups, disk};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -54,6 +55,9 @@ pub struct Host {
     /// [`crate::Cluster::give_disk`].
     #[serde(default)]
     pub has_disk: bool,
+    /// See [`crate::Cluster::resize`].
+    #[serde(default)]
+    pub size: HostSize,
     /// Keeps the init alive while it is open.
     #[serde(skip)]
     tether: Option<ChildStdin>,
@@ -78,6 +82,7 @@ impl Host {
             init_pid: None,
             daemon_pid: None,
             has_disk: false,
+            size: HostSize::default(),
             tether: None,
         }
     }
@@ -128,6 +133,9 @@ impl Host {
         let output = child.wait_with_output().await.map_err(self.failed("start the init"))?;
         let output = self.checked("shoal playground host-init", output)?;
         self.init_pid = String::from_utf8_lossy(&output.stdout).trim().parse().ok();
+        if let Some(pid) = self.init_pid {
+            self.size.impose(&self.cgroup_parent, pid).map_err(self.failed("set the limits"))?;
+        }
         if self.has_disk {
             self.wait_for_disk().await?;
             let mut mount = self.command(["mount", "-t", "ext4", "-o", "loop,noinit_itable"]);
@@ -142,9 +150,11 @@ impl Host {
         let data = self.dir.join("data");
         let image = std::fs::File::create_new(self.disk_image());
         image
-            .and_then(|file| file.set_len(disk::DISK_BYTES))
+            .and_then(|file| file.set_len(self.size.disk_bytes.unwrap_or(disk::DISK_BYTES)))
             .map_err(self.failed("make a disk"))?;
         let mut format = Command::new("mkfs.ext4");
+        // A small disk would get blocks of 1 KiB, which no server has.
+        format.args(["-b", "4096"]);
         format.args(["-q", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1", "-d"]);
         self.run_tool("mkfs.ext4", format.arg(&data).arg(self.disk_image())).await?;
         self.has_disk = true;

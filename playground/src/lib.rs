@@ -17,6 +17,7 @@ mod error;
 mod host;
 mod image;
 mod shop;
+mod size;
 mod state;
 mod switch;
 
@@ -27,5 +28,6 @@ pub use enter::{EnterArgs, HostInitArgs, enter_main, host_init_main};
 pub use error::PlaygroundError;
 pub use host::{DaemonOptions, Host};
 pub use image::{DEMO_IMAGE, import_demo_image, write_demo_image};
+pub use size::HostSize;
 pub use state::{State, cgroup_root};
 pub use switch::Switch;

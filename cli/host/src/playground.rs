@@ -5,7 +5,7 @@ use shoal_client::server::{
 };
 use shoal_playground::{
     Cluster, ClusterOptions, DEMO_IMAGE, DaemonOptions, DemoError, EnterArgs, Host, HostInitArgs,
-    PlaygroundError, State, Switch, check_machine, import_demo_image,
+    HostSize, PlaygroundError, State, Switch, check_machine, import_demo_image,
 };
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
@@ -37,9 +37,19 @@ pub(crate) fn run(command: PlaygroundCommand) -> ExitCode {
 async fn dispatch(command: PlaygroundCommand) -> Result<()> {
     match command {
         PlaygroundCommand::Demo { place, keep, ui } => demo(&place.dir, keep, ui).await,
-        PlaygroundCommand::Up { place, managers, workers, no_cluster, disks } => {
+        PlaygroundCommand::Up {
+            place,
+            managers,
+            workers,
+            no_cluster,
+            disks,
+            memory,
+            pids,
+            disk_size,
+        } => {
             check_machine().map_err(|error| failed(&error))?;
-            let started = up(place.dir.clone(), managers, workers, no_cluster, disks).await;
+            let size = HostSize { memory_bytes: memory, pids, disk_bytes: disk_size };
+            let started = up(place.dir.clone(), managers, workers, no_cluster, disks, size).await;
             started.map_err(|error| failed(&error))?;
             if no_cluster {
                 let state = State::load(&place.dir).map_err(|error| failed(&error))?;
@@ -130,6 +140,7 @@ async fn up(
     workers: u8,
     no_cluster: bool,
     has_disks: bool,
+    size: HostSize,
 ) -> std::result::Result<(), PlaygroundError> {
     let exe = std::env::current_exe().map_err(|err| PlaygroundError::File {
         action: "find",
@@ -146,6 +157,12 @@ async fn up(
     })?;
     let mut cluster = Cluster::power_on(options.clone()).await?;
     let formed = async {
+        if size != HostSize::default() {
+            let names: Vec<_> = cluster.state.hosts.iter().map(|host| host.name.clone()).collect();
+            for name in names {
+                cluster.resize(&name, size).await?;
+            }
+        }
         if has_disks {
             cluster.give_disks().await?;
         }

@@ -4,11 +4,17 @@ use crate::daemon::full_disk::{fill, fill_rest, inside, on_small_disk};
 use crate::harness::{TestCluster, docker_program, replace_binary, shoal_program};
 use nix::sys::personality::{self, Persona};
 use nix::sys::signal::Signal;
+use shoal_playground::HostSize;
 use std::path::Path;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 const SMALL_DISK_BYTES: u64 = 64 << 20;
+/// A cheap server.
+const SMALL_HOST: HostSize =
+    HostSize { memory_bytes: Some(700 << 20), pids: Some(1_000), disk_bytes: None };
+const SMALL_HOST_DISK: HostSize =
+    HostSize { memory_bytes: None, pids: None, disk_bytes: Some(500 << 20) };
 /// The personality that `linux32` sets.
 const PER_LINUX32: i32 = 0x0008;
 
@@ -102,6 +108,8 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
         }
         // From now on, `kill` and `reboot` drop what the host has not synced.
         "disk" => test.cluster_mut().give_disk(host).await.unwrap(),
+        "small" => test.cluster_mut().resize(host, SMALL_HOST).await.unwrap(),
+        "small-disk" => test.cluster_mut().resize(host, SMALL_HOST_DISK).await.unwrap(),
         "shrink" => on_small_disk(test, host, SMALL_DISK_BYTES).await,
         "fill" => {
             fill(&inside(test, host, ""), 0);

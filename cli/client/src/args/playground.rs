@@ -1,5 +1,6 @@
 //! `shoal playground …`
 
+use super::expected::Expected;
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -47,6 +48,15 @@ pub enum PlaygroundCommand {
         /// power cut does
         #[arg(long)]
         disks: bool,
+        /// Memory of each host, for its daemon and its containers together (e.g. 700m)
+        #[arg(long, value_name = "SIZE", value_parser = size)]
+        memory: Option<u64>,
+        /// Number of processes and threads that each host can have
+        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(100..))]
+        pids: Option<u64>,
+        /// Size of each host's disk (e.g. 500m); implies --disks
+        #[arg(long, value_name = "SIZE", value_parser = size)]
+        disk_size: Option<u64>,
     },
     /// Run a command on a host; `shoal` commands use that host's daemon
     Exec {
@@ -129,4 +139,13 @@ pub enum PlaygroundCommand {
         #[arg(long, default_value_t = 8080)]
         port: u16,
     },
+}
+
+/// A daemon needs about this much memory, and this much disk, to start.
+const SIZE_BYTES_MIN: u64 = 64 << 20;
+
+fn size(text: &str) -> Result<u64, Expected> {
+    shoal_units::parse_size(text)
+        .filter(|bytes| *bytes >= SIZE_BYTES_MIN)
+        .ok_or(Expected("a size of at least 64m, such as 700m or 2g"))
 }
