@@ -3,6 +3,7 @@
 //! The client finds these out, so they are its claims. The leader bounds them, and decides nothing
 //! by them.
 
+use crate::codec::Added;
 use crate::error::printable_bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -14,6 +15,9 @@ pub const BUILD_LOG_BYTES_MAX: usize = 32 << 10;
 const COMMIT_BYTES_MAX: usize = 64;
 const BRANCH_BYTES_MAX: usize = 100;
 const MESSAGE_BYTES_MAX: usize = 200;
+const STAMPS_MAX: usize = 64;
+/// The length of each of [`Release::stamps`].
+pub const STAMP_BYTES: usize = 24;
 /// How much of a commit's id people are shown.
 const SHORT_COMMIT_BYTES: usize = 7;
 
@@ -27,6 +31,10 @@ pub struct Release {
     /// Whether the working tree differed from the commit.
     pub is_dirty: bool,
     pub message: String,
+    /// Each is a hash of a built image's name and digest together with its sources. By them another
+    /// client recognises that it need not build again.
+    #[serde(default, with = "Added::<10, 560>")]
+    pub stamps: Vec<String>,
 }
 
 impl Release {
@@ -35,11 +43,13 @@ impl Release {
     #[must_use]
     pub fn bounded(&self) -> Self {
         let first_line = self.message.trim().lines().next().unwrap_or_default();
+        let stamps = self.stamps.iter().take(STAMPS_MAX);
         Self {
             commit: printable_bytes(self.commit.trim(), COMMIT_BYTES_MAX),
             branch: printable_bytes(self.branch.trim(), BRANCH_BYTES_MAX),
             is_dirty: self.is_dirty,
             message: printable_bytes(first_line.trim_end(), MESSAGE_BYTES_MAX),
+            stamps: stamps.map(|stamp| printable_bytes(stamp, STAMP_BYTES)).collect(),
         }
     }
 
@@ -56,9 +66,19 @@ impl Release {
         format!("{start}{mark}")
     }
 
+    /// The release of a version that `new` deploys once more. Other sources may have given the same
+    /// images, so it has the stamps of both.
+    #[must_use]
+    pub fn repeated_by(&self, new: &Self) -> Self {
+        let earlier = self.stamps.iter().filter(|stamp| !new.stamps.contains(stamp));
+        let stamps = new.stamps.iter().chain(earlier).take(STAMPS_MAX).cloned().collect();
+        let named = if new.is_better_than(self) { new } else { self };
+        Self { stamps, ..named.clone() }
+    }
+
     /// Whether this says more about the same content than `other`, as when changes are deployed
     /// first and committed later.
-    pub fn is_better_than(&self, other: &Self) -> bool {
+    fn is_better_than(&self, other: &Self) -> bool {
         let is_exact = |release: &Self| !release.commit.is_empty() && !release.is_dirty;
         other.is_empty() || (is_exact(self) && !is_exact(other))
     }
@@ -98,7 +118,13 @@ mod tests {
     use super::*;
 
     fn release(commit: &str, branch: &str, is_dirty: bool, message: &str) -> Release {
-        Release { commit: commit.into(), branch: branch.into(), is_dirty, message: message.into() }
+        Release {
+            commit: commit.into(),
+            branch: branch.into(),
+            is_dirty,
+            message: message.into(),
+            stamps: Vec::new(),
+        }
     }
 
     #[test]

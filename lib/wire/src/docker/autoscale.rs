@@ -5,7 +5,8 @@ use super::volume_policy::{SettingError, Settings, set_one};
 use crate::define::objects;
 
 const LABEL: &str = "shoal.autoscale";
-const KEYS: &str = "cpu, memory, down-delay or warm-up";
+/// The settings beside the range of replicas, as an error lists them.
+pub const KEYS: &str = "cpu, memory, down-delay or warm-up";
 
 objects! {
     /// Lets the leader choose the number of replicas. Without a target, it aims for 70 % of the

@@ -13,11 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// `shoal.volume.data.backup.to`, and `shoal.volume.NAME.SWITCH`.
 const LABEL_PREFIX: &str = "shoal.volume.";
 const SWITCHES: &[&str] = &["apart", "one-writer"];
-const BACKUP_KEYS: &str = "to, secret, schedule, keep-last, keep-hourly, keep-daily, keep-weekly, \
+/// The settings of backups, as an error lists them.
+pub const BACKUP_KEYS: &str = "to, secret, schedule, keep-last, keep-hourly, keep-daily, keep-weekly, \
                            keep-monthly, keep-yearly, keep-all-for, check-every, min-size, max-pause, \
                            before, after, verify or verify-every";
-const COPY_KEYS: &str = "count, every, size, bandwidth or failover-within";
-const SNAPSHOT_KEYS: &str = "enabled or size";
+/// The settings of standby copies, as an error lists them.
+pub const COPY_KEYS: &str = "count, every, size, bandwidth or failover-within";
+/// The settings of snapshots, as an error lists them.
+pub const SNAPSHOT_KEYS: &str = "enabled or size";
 
 const NUMBER: Form<u32> = Form::plain("a number");
 const SIZE: Form<u64> = Form::parsed("a size such as 20g", shoal_units::parse_size);

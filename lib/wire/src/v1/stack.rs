@@ -201,6 +201,10 @@ objects! {
         dirty: bool,
         /// The first 200 bytes of its first line are kept.
         message: String,
+    } omitempty {
+        /// Hashes by which a client recognises that an image was built from the sources that it
+        /// has. The first 64 are kept, with 24 bytes of each.
+        stamps: Vec<String>,
     }
 
     /// What is kept of the builds of a version.

@@ -145,7 +145,7 @@ fn acts_otherwise(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool 
 /// The version `old`, deployed once more by `new`, which has the same content.
 fn repeated(old: StackVersion, new: StackVersion) -> StackVersion {
     let StackVersion { deployment_id, parts, bytes, state, release, .. } = new;
-    let release = if release.is_better_than(&old.release) { release } else { old.release.clone() };
+    let release = old.release.repeated_by(&release);
     StackVersion { deployment_id, parts, bytes, state, release, ..old }
 }
 

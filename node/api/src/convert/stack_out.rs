@@ -111,8 +111,8 @@ fn version(version: StackVersion) -> wire::StackVersion {
     }
 }
 
-fn release(Release { commit, branch, is_dirty, message }: Release) -> wire::Release {
-    wire::Release { commit, branch, dirty: is_dirty, message }
+fn release(Release { commit, branch, is_dirty, message, stamps }: Release) -> wire::Release {
+    wire::Release { commit, branch, dirty: is_dirty, message, stamps }
 }
 
 fn service(view: MemberView) -> wire::ServiceStatus {

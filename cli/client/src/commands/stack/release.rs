@@ -42,14 +42,14 @@ pub(super) fn of_folder(folder: &Path, message: Option<&str>) -> wire::Release {
     }
     let subject = || git(folder, &["log", "-1", "--no-show-signature", "--format=%s"]);
     release.message = message.map(str::to_owned).or_else(subject).unwrap_or_default();
-    let Release { commit, branch, is_dirty, message } = release.bounded();
-    wire::Release { commit, branch, dirty: is_dirty, message }
+    let Release { commit, branch, is_dirty, message, stamps } = release.bounded();
+    wire::Release { commit, branch, dirty: is_dirty, message, stamps }
 }
 
 /// The release of a version, in the form that can be printed.
 pub(super) fn of_version(version: &wire::StackVersion) -> Release {
-    let wire::Release { commit, branch, dirty, message } = version.release.clone();
-    Release { commit, branch, is_dirty: dirty, message }.bounded()
+    let wire::Release { commit, branch, dirty, message, stamps } = version.release.clone();
+    Release { commit, branch, is_dirty: dirty, message, stamps }.bounded()
 }
 
 /// `version 3 (1a2b3c4 on main, "Fix the checkout")`
@@ -69,7 +69,7 @@ fn from_status(status: &str) -> Release {
         commit: header("# branch.oid ", "(initial)"),
         branch: header("# branch.head ", "(detached)"),
         is_dirty: status.lines().any(|line| !line.starts_with('#')),
-        message: String::new(),
+        ..Release::default()
     }
 }
 

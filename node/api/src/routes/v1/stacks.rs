@@ -255,8 +255,10 @@ fn read_options(options: &wire::DeployOptions) -> DeployOptions {
     DeployOptions { prune, eager, timeout_ms, canary, expires_after_ms, ignore_existing_data }
 }
 
-fn read_release(wire::Release { commit, branch, dirty, message }: wire::Release) -> Release {
-    Release { commit, branch, is_dirty: dirty, message }.bounded()
+fn read_release(
+    wire::Release { commit, branch, dirty, message, stamps }: wire::Release,
+) -> Release {
+    Release { commit, branch, is_dirty: dirty, message, stamps }.bounded()
 }
 
 fn answer(
