@@ -104,6 +104,8 @@ pub enum Method {
     AdmitMachine = 180,
     /// The [`crate::id::BootId`] of the called machine, for a caller that has the same key.
     Boot = 181,
+    /// A heartbeat beside a session that is busy ([`crate::session::ProlongLease`]).
+    ProlongLease = 17,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -124,7 +126,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 49] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -133,6 +135,7 @@ impl Method {
         Self::Boot,
         Self::Leave,
         Self::NetFeed,
+        Self::ProlongLease,
         Self::Attach,
         Self::RaftAppend,
         Self::RaftVote,
@@ -186,6 +189,7 @@ impl Method {
             Self::AdmitMachine | Self::Boot => Access::Certificate,
             Self::Leave
             | Self::NetFeed
+            | Self::ProlongLease
             | Self::Attach
             | Self::Images
             | Self::Pieces

@@ -65,6 +65,21 @@ pub enum NodeMessage {
     Present(u64),
 }
 
+/// The request of [`crate::rpc::Method::ProlongLease`]: a heartbeat on a stream of its own, for a
+/// node whose session is held up by a long message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProlongLease {
+    pub session_id: SessionId,
+}
+
+/// The answer to [`ProlongLease`]. It may overtake the news that a task was replaced, so it only
+/// keeps alive what still lives. A lease that has ended begins again only in the session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseProlonged {
+    /// Milliseconds from the request to the kill of [fenced](crate::fence) tasks.
+    pub fence_timeout_ms: u64,
+}
+
 /// The named volumes of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeVolumes {

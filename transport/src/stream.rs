@@ -3,14 +3,15 @@
 //! A frame is `length (u32, little endian) | value in the codec's envelope`. The same code runs
 //! over QUIC in production and over simulated TCP in the simulation.
 
-use crate::limits::{CallLimits, FRAME_BYTES_MAX, LimitError};
+use crate::limits::{CallLimits, FRAME_BYTES_MAX, LimitError, travel_time};
 use bytes::{Buf, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::codec::{self, CodecError};
 use shoal_model::rpc::{Method, RpcError};
 use std::io;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 /// First byte of every stream.
 pub const TRANSPORT_VERSION: u8 = 1;
@@ -82,6 +83,9 @@ pub enum StreamError {
     /// An earlier send was cancelled midway and left a partial frame.
     #[error("an earlier frame was only partially sent")]
     Interrupted,
+    /// The peer does not read.
+    #[error("the peer did not accept a message in time")]
+    Stuck,
     /// The peer refused the call.
     #[error(transparent)]
     Refused(#[from] Refused),
@@ -272,14 +276,29 @@ impl RpcSender {
         &mut self,
         value: &T,
     ) -> Result<(), StreamError> {
+        self.queue(value)?;
+        self.flush().await
+    }
+
+    /// Sends one frame, for which the peer has `patience` plus the frame's [`travel_time`]. Returns
+    /// that time, because the frame may be on its way for so long.
+    ///
+    /// # Errors
+    /// As [`RpcStream::send`].
+    pub async fn send_within<T: Serialize + Sync + ?Sized>(
+        &mut self,
+        patience: Duration,
+        value: &T,
+    ) -> Result<Duration, StreamError> {
+        self.queue(value)?;
+        let travel = travel_time(self.buffer.len());
+        timeout(patience + travel, self.flush()).await.map_err(|_| StreamError::Stuck)??;
+        Ok(travel)
+    }
+
+    fn queue<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), StreamError> {
         let start = self.buffer.len();
-        match self.append_frame(value) {
-            Ok(()) => self.flush().await,
-            Err(err) => {
-                self.buffer.truncate(start);
-                Err(err)
-            }
-        }
+        self.append_frame(value).inspect_err(|_| self.buffer.truncate(start))
     }
 
     fn append_frame<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), StreamError> {

@@ -36,6 +36,11 @@ const UNANSWERED_MAX: usize = 16;
 pub(super) struct Unanswered(VecDeque<(u64, Instant)>);
 
 impl Unanswered {
+    /// A single heartbeat that has just arrived.
+    pub(super) fn one() -> Self {
+        Self(VecDeque::from([(0, Instant::now())]))
+    }
+
     pub(super) fn push(&mut self, sequence: u64) {
         if self.0.len() == UNANSWERED_MAX {
             self.0.pop_front();

@@ -15,7 +15,7 @@
 //! * `router`: follows the store and fills the outboxes of the nodes concerned.
 //! * `writer`: puts everything that sessions report into as few entries as possible.
 //! * `leases`: who may still hold a lease, and whether this manager may renew one.
-//! * `session`: one node's stream.
+//! * `session`: one node's stream; `prolongation`: its heartbeats while that stream is busy.
 //! * `term`: the state that all of these share during one leadership; `live`: its sessions and
 //!   heartbeats.
 
@@ -28,6 +28,7 @@ mod live;
 pub mod liveness;
 mod mass_silence;
 mod outbox;
+mod prolongation;
 mod router;
 mod session;
 mod term;
@@ -46,6 +47,7 @@ use leases::LeaseBook;
 use live::Live;
 use liveness::Liveness;
 use parking_lot::Mutex;
+use shoal_model::NodeId;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::session::{ManagerMessage, ManagerPeer};
 use shoal_store::consensus::Leadership;
@@ -145,6 +147,21 @@ impl Dispatcher {
             Some(term) => admission::answer(&term, caller, peer.addr.ip(), request)
                 .await
                 .map_err(|failure| failure.error),
+            None => Err(RpcError::new(ErrorCode::NotLeader, "this manager is not the leader")),
+        };
+        stream.reply(&answer).await
+    }
+
+    /// Serves [`shoal_model::rpc::Method::ProlongLease`].
+    pub(crate) async fn prolong_lease(
+        &self,
+        caller: NodeId,
+        mut stream: RpcStream,
+    ) -> Result<(), StreamError> {
+        let Some(request) = stream.recv().await? else { return Ok(()) };
+        let term = self.0.term.lock().clone();
+        let answer = match term {
+            Some(term) => prolongation::answer(&term, caller, request).await,
             None => Err(RpcError::new(ErrorCode::NotLeader, "this manager is not the leader")),
         };
         stream.reply(&answer).await

@@ -49,9 +49,6 @@ enum SessionError {
     /// The stream broke.
     #[error("the session stream failed")]
     Stream(#[from] StreamError),
-    /// The node takes nothing any more.
-    #[error("the node did not accept a message for {} s", SEND_TIMEOUT.as_secs())]
-    Stuck,
     /// The node broke the protocol.
     #[error("{0}")]
     Protocol(&'static str),
@@ -386,10 +383,8 @@ impl Active {
     }
 
     async fn send(&mut self, message: &ManagerMessage) -> Result<(), SessionError> {
-        tokio::time::timeout(SEND_TIMEOUT, self.sender.send(message))
-            .await
-            .map_err(|_| SessionError::Stuck)?
-            .map_err(SessionError::Stream)
+        self.sender.send_within(SEND_TIMEOUT, message).await?;
+        Ok(())
     }
 
     async fn take(&mut self, message: Checked<NodeMessage>) -> Result<Flow, SessionError> {
@@ -401,7 +396,7 @@ impl Active {
             NodeMessage::Hello { .. } => {
                 return Err(SessionError::Protocol("a second hello in one session"));
             }
-            NodeMessage::Heartbeat { .. } if self.is_replaced() => {
+            NodeMessage::Heartbeat { .. } if self.term.is_replaced(self.node_id, self.boot) => {
                 // The agent learns the verdict when it asks for its next session.
                 self.outbox.close("another machine was chosen for this node".to_owned());
             }
@@ -434,13 +429,6 @@ impl Active {
         }
         self.write_backlog();
         Ok(Flow::Continue)
-    }
-
-    /// Whether the operator has chosen another machine for the node.
-    fn is_replaced(&self) -> bool {
-        let state = self.term.context.store.view();
-        let own = state.node(self.node_id).zip(self.boot);
-        own.is_some_and(|(node, boot)| node.choice_about(boot).is_some())
     }
 
     /// Renews the node's lease, if that is safe. The node repeats a heartbeat that gets no answer.

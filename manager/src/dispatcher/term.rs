@@ -75,6 +75,12 @@ impl Term {
         }
     }
 
+    /// Whether the operator has chosen another machine for the node than the one with this boot.
+    pub(super) fn is_replaced(&self, node_id: NodeId, boot: Option<BootId>) -> bool {
+        let state = self.context.store.view();
+        state.node(node_id).zip(boot).is_some_and(|(node, boot)| node.choice_about(boot).is_some())
+    }
+
     /// Forgets a session unless a newer one has taken its place.
     pub(super) fn close(&self, node_id: NodeId, id: SessionId) {
         let mut live = self.live.lock();

@@ -2,6 +2,7 @@
 
 mod claims;
 mod gate;
+mod prolongation;
 
 use super::Dispatcher;
 use crate::context::Context;

@@ -90,6 +90,9 @@ impl ManagerHandle {
                 Ok(())
             }
             (Method::AdmitMachine, _) => parts.dispatcher.admit_machine(peer, stream).await,
+            (Method::ProlongLease, Some(caller)) => {
+                parts.dispatcher.prolong_lease(caller, stream).await
+            }
             (Method::Leave, Some(caller)) => parts.control.serve_leave(caller, stream).await,
             (Method::RaftJoin, Some(caller)) => parts.roles.serve_raft_join(caller, stream).await,
             (Method::RaftRejoin, Some(caller)) => {

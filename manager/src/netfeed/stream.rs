@@ -43,9 +43,6 @@ enum FeedError {
     /// The stream broke.
     #[error("the feed stream failed")]
     Stream(#[from] StreamError),
-    /// The node takes nothing any more.
-    #[error("the node did not accept a message for {} s", SEND_TIMEOUT.as_secs())]
-    Stuck,
     /// The node broke the protocol.
     #[error("a second hello in one feed")]
     Protocol,
@@ -152,10 +149,8 @@ impl Active {
     }
 
     async fn send(&mut self, message: &NetFeedMessage) -> Result<(), FeedError> {
-        tokio::time::timeout(SEND_TIMEOUT, self.sender.send(message))
-            .await
-            .map_err(|_| FeedError::Stuck)?
-            .map_err(FeedError::Stream)
+        self.sender.send_within(SEND_TIMEOUT, message).await?;
+        Ok(())
     }
 }
 

@@ -24,6 +24,20 @@ pub struct Grant {
     pub kill_at_ns: u64,
 }
 
+impl Grant {
+    /// What the answer to a heartbeat grants that was sent at `asked_at_ns`.
+    pub(crate) fn new(asked_at_ns: u64, fence_timeout: Duration) -> Self {
+        let after = |time: Duration| {
+            asked_at_ns.saturating_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
+        };
+        Self {
+            asked_at_ns,
+            expires_at_ns: after(fence::signal_after(fence_timeout)),
+            kill_at_ns: after(fence_timeout),
+        }
+    }
+}
+
 /// The newest grant. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Lease(Arc<watch::Sender<Option<Grant>>>);
@@ -37,14 +51,7 @@ impl Default for Lease {
 impl Lease {
     /// Renews the lease, because a heartbeat that was sent at `asked_at_ns` has been answered.
     pub fn renew(&self, asked_at_ns: u64, fence_timeout: Duration) {
-        let after = |time: Duration| {
-            asked_at_ns.saturating_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
-        };
-        let grant = Grant {
-            asked_at_ns,
-            expires_at_ns: after(fence::signal_after(fence_timeout)),
-            kill_at_ns: after(fence_timeout),
-        };
+        let grant = Grant::new(asked_at_ns, fence_timeout);
         // Answers may overtake each other; a deadline never moves back.
         self.0.send_if_modified(|held| {
             let later = held.is_none_or(|held| grant.kill_at_ns > held.kill_at_ns);

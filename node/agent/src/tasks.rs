@@ -1,6 +1,7 @@
 //! All tasks of this node: takes assignments, keeps one loop per task, tracks the record on disk.
 
 use crate::disk::{AgentDisk, AgentRecord, TaskRecord, keeps_configs};
+use crate::lease::Grant;
 use crate::managers::{Known, Managers};
 use crate::runs::first_status;
 use crate::runtime::{ContainerPhase, Found, RuntimeError};
@@ -188,9 +189,26 @@ impl Tasks {
         self.lock().inherited_deadlines = false;
     }
 
+    /// Takes the answer to a heartbeat that may have overtaken assignments. No task is replaced
+    /// while its node's lease lasts, so such a lease can go on. One that has ended must not begin
+    /// again, because that would start tasks which may run elsewhere by now.
+    pub(crate) async fn prolong_lease(&self, asked_at_ns: u64, fence_timeout: Duration) {
+        let Shared { lease, clock, .. } = &*self.0.shared;
+        if lease.is_alive(clock.boottime_ns()) {
+            lease.renew(asked_at_ns, fence_timeout);
+        } else if lease.grant().is_none() {
+            // The containers that run live on the lease of the previous daemon.
+            self.pass_deadline_on(Some(Grant::new(asked_at_ns, fence_timeout).kill_at_ns)).await;
+        }
+    }
+
     /// Gives every fenced container the lease's deadline. Returns false if any might still have a
     /// different one.
     pub(crate) async fn pass_lease_on(&self) -> bool {
+        self.pass_deadline_on(None).await
+    }
+
+    async fn pass_deadline_on(&self, without_lease: Option<u64>) -> bool {
         let Shared { runtime, lease, .. } = &*self.0.shared;
         let Ok(mut containers) = runtime.found().await else {
             return false;
@@ -200,7 +218,7 @@ impl Tasks {
         for Found { task_id, container_id, .. } in containers {
             let policy =
                 self.lock().tasks.get(&task_id).map(|task| task.borrow().task.on_partition);
-            complete &= match (policy, lease.deadline()) {
+            complete &= match (policy, lease.deadline().or(without_lease)) {
                 (Some(OnPartition::Keep), _) => true,
                 (Some(OnPartition::Stop), Some(until)) => {
                     runtime.renew(container_id, until).await.is_ok()

@@ -2,6 +2,7 @@
 
 mod feed;
 mod lifecycle;
+mod prolongation;
 mod route_ports;
 mod search;
 mod standstill;
@@ -299,6 +300,7 @@ struct Network {
     dead: Arc<Mutex<BTreeSet<SocketAddr>>>,
     sessions: mpsc::Sender<RpcStream>,
     feeds: mpsc::Sender<RpcStream>,
+    prolongations: mpsc::Sender<RpcStream>,
 }
 
 #[async_trait]
@@ -317,6 +319,7 @@ impl Connector for Network {
         let streams = match method {
             Method::Session => &self.sessions,
             Method::NetFeed => &self.feeds,
+            Method::ProlongLease => &self.prolongations,
             other => panic!("{other:?}"),
         };
         let (near, far) = tokio::io::duplex(1 << 20);
@@ -337,6 +340,7 @@ struct Fixture {
     disk: Arc<MemoryDisk>,
     sessions: mpsc::Receiver<RpcStream>,
     feeds: mpsc::Receiver<RpcStream>,
+    prolongations: mpsc::Receiver<RpcStream>,
 }
 
 async fn start(runtime: Arc<FakeRuntime>, disk: Arc<MemoryDisk>) -> Fixture {
@@ -349,9 +353,15 @@ async fn start_with(
     network: Option<AgentNetwork>,
 ) -> Fixture {
     let (sender, sessions) = mpsc::channel(1);
+    let (prolongation_sender, prolongations) = mpsc::channel(1);
     let (feed_sender, feeds) = mpsc::channel(1);
     let dead = Arc::<Mutex<BTreeSet<SocketAddr>>>::default();
-    let connector = Network { dead: Arc::clone(&dead), sessions: sender, feeds: feed_sender };
+    let connector = Network {
+        dead: Arc::clone(&dead),
+        sessions: sender,
+        feeds: feed_sender,
+        prolongations: prolongation_sender,
+    };
     let agent = Agent::start(AgentOptions {
         connector: Arc::new(connector),
         seeds: vec![peer(1)],
@@ -364,7 +374,7 @@ async fn start_with(
     })
     .await
     .unwrap();
-    Fixture { agent, dead, runtime, disk, sessions, feeds }
+    Fixture { agent, dead, runtime, disk, sessions, feeds, prolongations }
 }
 
 /// The manager's side of one session: answers everything, remembers statuses.

@@ -25,6 +25,8 @@ const MESSAGES: &[Message] = &[
     message::<control::LogsRequest>("LogsRequest"),
     message::<control::LogLine>("LogLine"),
     message::<session::NodeMessage>("NodeMessage"),
+    message::<session::ProlongLease>("ProlongLease"),
+    message::<session::LeaseProlonged>("LeaseProlonged"),
     message::<session::ManagerMessage>("ManagerMessage"),
     message::<netstate::NetFeedRequest>("NetFeedRequest"),
     message::<netstate::NetFeedMessage>("NetFeedMessage"),

@@ -98,6 +98,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
             vec![frames!(RenewRequest { signing_request_der })]
         }
         Method::Session => vec![session()],
+        Method::ProlongLease => vec![frames!(victim)],
         Method::Leave => vec![frames!(LeaveRequest::Drain), frames!(LeaveRequest::Gone)],
         Method::NetFeed => {
             let version = Version(u64::MAX);

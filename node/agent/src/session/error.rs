@@ -11,8 +11,6 @@ pub(super) enum SessionError {
     Stream(#[from] StreamError),
     #[error("the manager did not accept the session in time")]
     NoWelcome,
-    #[error("the manager did not accept a message in time")]
-    Stuck,
     #[error("the manager does not answer heartbeats")]
     Unanswered,
     #[error("the manager ended the session: {0}")]

@@ -5,11 +5,14 @@
 
 mod error;
 mod open;
+mod prolongation;
 mod search;
 
 use crate::presence::{Announcement, SessionState};
 use crate::tasks::{OutOfSync, Tasks};
 use error::SessionError;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use open::{Open, Sent};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -104,6 +107,7 @@ impl SessionLoop {
     ) -> Result<Open, SessionError> {
         let shared = Arc::clone(self.tasks.shared());
         let mut volumes_at = beat::next(VOLUMES_PERIOD);
+        let mut prolongations = FuturesUnordered::new();
         loop {
             let report_timeout = open.batch.as_ref().map(|sent| sent.repeat_at);
             let doubtful_at = open.doubtful_at();
@@ -115,11 +119,16 @@ impl SessionLoop {
                         *searching = None;
                     }
                 }
-                // Heartbeats, and so the lease, only begin once this node knows which tasks it must
-                // no longer run.
+                // These heartbeats can begin a lease, so they wait until this node knows which
+                // tasks it must no longer run.
                 () = tokio::time::sleep_until(open.heartbeat_at), if open.synced => {
                     open.heartbeat(&*shared.clock).await?;
                 }
+                () = tokio::time::sleep_until(open.prolong_at) => {
+                    open.prolong_at = Instant::now() + open.heartbeat_period;
+                    prolongations.push(prolongation::ask(Arc::clone(&self.search), open));
+                }
+                Some(()) = prolongations.next() => {}
                 () = until(doubtful_at), if searching.is_none() => {
                     *searching = Some(self.search());
                 }
@@ -197,7 +206,7 @@ impl SessionLoop {
         open.batch = Some(Sent {
             number: open.batches,
             batch,
-            repeat_at: Instant::now() + self.search.slowed(REPORT_TIMEOUT),
+            repeat_at: open.sending_until.max(Instant::now()) + self.search.slowed(REPORT_TIMEOUT),
         });
         Ok(())
     }

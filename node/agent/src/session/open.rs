@@ -4,6 +4,7 @@ use super::error::SessionError;
 use crate::clock::AgentClock;
 use crate::lease::Lease;
 use crate::reports::Batch;
+use shoal_model::SessionId;
 use shoal_model::node::NodeDescription;
 use shoal_model::session::{NodeMessage, NodeVolumes};
 use shoal_model::volume::VolumePlugin;
@@ -35,6 +36,9 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// it has confirmed that it leads, and the lease from its predecessor is about to end.
 const FIRST_HEARTBEATS_PER_PERIOD: u32 = 4;
 
+/// Periods from the last answered heartbeat to the first one that is sent beside the session.
+const PERIODS_BEFORE_PROLONGING: u32 = 2;
+
 /// An unanswered heartbeat.
 struct Asked {
     sequence: u64,
@@ -52,13 +56,17 @@ pub(super) struct Sent {
 
 /// One open session.
 pub(super) struct Open {
+    /// From the leader's welcome.
+    pub(super) id: SessionId,
     pub(super) addr: SocketAddr,
     /// The identity that the manager had to prove.
     pub(super) manager: Expect,
     sender: RpcSender,
     pub(super) receiver: RpcReceiver,
-    heartbeat_period: Duration,
+    pub(super) heartbeat_period: Duration,
     pub(super) heartbeat_at: Instant,
+    /// When a heartbeat is sent beside the session, unless one within it is answered first.
+    pub(super) prolong_at: Instant,
     fence_timeout: Duration,
     asked: Vec<Asked>,
     sequence: u64,
@@ -66,6 +74,8 @@ pub(super) struct Open {
     bytes_received: u64,
     /// When a long message was last seen to be arriving.
     busy_at: Instant,
+    /// Until when a long message of this node may be on its way, with heartbeats behind it.
+    pub(super) sending_until: Instant,
     /// The shortest time in which a heartbeat of this session was answered. `None` until the first
     /// answer.
     round_trip: Option<Duration>,
@@ -97,17 +107,20 @@ impl Open {
     ) -> Self {
         let (sender, receiver) = stream.split();
         Self {
+            id: SessionId::default(),
             addr,
             manager,
             sender,
             receiver,
             heartbeat_period: Duration::ZERO,
             heartbeat_at: Instant::now(),
+            prolong_at: Instant::now(),
             fence_timeout: Duration::ZERO,
             asked: Vec::new(),
             sequence: 0,
             bytes_received: 0,
             busy_at: Instant::now(),
+            sending_until: Instant::now(),
             round_trip: None,
             batch: None,
             batches: 0,
@@ -127,6 +140,7 @@ impl Open {
         self.heartbeat_period = Duration::from_millis(heartbeat_period_ms.max(1));
         self.fence_timeout = Duration::from_millis(fence_timeout_ms);
         self.heartbeat_at = self.heartbeat_at.min(Instant::now() + self.heartbeat_period);
+        self.prolong_at = Instant::now() + self.heartbeat_period;
     }
 
     /// The node's description with these volume plugins, which then counts as sent.
@@ -138,10 +152,11 @@ impl Open {
     }
 
     pub(super) async fn send(&mut self, message: &NodeMessage) -> Result<(), SessionError> {
-        tokio::time::timeout(SEND_TIMEOUT, self.sender.send(message))
-            .await
-            .map_err(|_| SessionError::Stuck)?
-            .map_err(SessionError::Stream)
+        let travel = self.sender.send_within(SEND_TIMEOUT, message).await?;
+        if !travel.is_zero() {
+            self.sending_until = self.sending_until.max(Instant::now() + travel);
+        }
+        Ok(())
     }
 
     pub(super) async fn heartbeat(&mut self, clock: &dyn AgentClock) -> Result<(), SessionError> {
@@ -169,6 +184,8 @@ impl Open {
     pub(super) fn answered(&mut self, sequence: u64, lease: &Lease) {
         if let Some(asked) = self.asked.iter().find(|asked| asked.sequence == sequence) {
             lease.renew(asked.boottime_ns, self.fence_timeout);
+            let late_at = asked.at + self.heartbeat_period * PERIODS_BEFORE_PROLONGING;
+            self.prolong_at = self.prolong_at.max(late_at);
             let taken = asked.at.elapsed();
             self.round_trip = Some(self.round_trip.map_or(taken, |shortest| shortest.min(taken)));
         }
@@ -194,9 +211,9 @@ impl Open {
         self.heartbeat_period * SILENT_PERIODS_MAX + for_distance.min(self.heartbeat_period)
     }
 
-    /// How long the oldest unanswered heartbeat has waited while next to nothing arrived.
+    /// How long the oldest unanswered heartbeat has waited while no long message was under way.
     fn silence(&self, now: Instant) -> Duration {
-        let oldest = self.asked.first();
-        oldest.map_or(Duration::ZERO, |asked| now.duration_since(asked.at.max(self.busy_at)))
+        let (oldest, busy_at) = (self.asked.first(), self.busy_at.max(self.sending_until));
+        oldest.map_or(Duration::ZERO, |asked| now.duration_since(asked.at.max(busy_at)))
     }
 }

@@ -38,6 +38,10 @@ const DELAY_PER_SLOWDOWN: Duration = Duration::from_millis(500);
 /// A manager must welcome a node within this.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// No heartbeat can be sent before the welcome, so the hello must be short. A node with more
+/// volumes lists them all in its next description.
+const HELLO_VOLUMES_MAX: usize = 200;
+
 /// The next manager is asked when the one before has not answered within this.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 
@@ -173,6 +177,7 @@ impl Search {
         }
         let mut open = Open::new(addr, manager, opened?, self.description.clone());
         open.volumes = self.tasks.volumes().await;
+        open.volumes.present.truncate(HELLO_VOLUMES_MAX);
         let hello = NodeMessage::Hello {
             description: open.describe(self.tasks.shared().runtime.volume_plugins()),
             volumes: open.volumes.clone(),
@@ -188,12 +193,13 @@ impl Search {
         loop {
             match open.receiver.recv().await?.ok_or(SessionError::Ended)? {
                 ManagerMessage::Welcome {
-                    session_id: _,
+                    session_id,
                     heartbeat_period_ms,
                     fence_timeout_ms,
                     slowdown,
                     closes_cloud_metadata,
                 } => {
+                    open.id = session_id;
                     open.closes_cloud_metadata = closes_cloud_metadata;
                     self.set_slowdown(slowdown);
                     open.set_times(heartbeat_period_ms, fence_timeout_ms);

@@ -1,0 +1,34 @@
+//! Heartbeats beside a session whose assignments take long to arrive.
+
+use super::{Fixture, Manager};
+use shoal_model::session::{LeaseProlonged, ManagerMessage, NodeMessage, ProlongLease};
+use std::time::Duration;
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_is_prolonged_beside_the_session_but_never_begins_again_there() {
+    let mut fixture = Fixture::new().await;
+    let mut first = fixture.session(Vec::new()).await;
+    loop {
+        if let Some(NodeMessage::Heartbeat { sequence }) = first.stream.recv().await.unwrap() {
+            break first.stream.send(&ManagerMessage::HeartbeatAck { sequence }).await.unwrap();
+        }
+    }
+    first.stream.finish().await.unwrap();
+    let _second = Manager::greet(fixture.sessions.recv().await.unwrap(), 1).await;
+    let granted = fixture.agent.lease().unwrap();
+    answer(&mut fixture, 20).await;
+    // This is longer than the lease.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let prolonged = fixture.agent.lease().unwrap();
+    assert!(Duration::from_nanos(prolonged.kill_at_ns - granted.kill_at_ns).as_secs() >= 10);
+    answer(&mut fixture, 5).await;
+    assert_eq!(fixture.agent.lease(), Some(prolonged));
+}
+
+async fn answer(fixture: &mut Fixture, heartbeats: u32) {
+    for _ in 0..heartbeats {
+        let mut call = fixture.prolongations.recv().await.unwrap();
+        call.recv::<ProlongLease>().await.unwrap();
+        call.reply(&Ok(LeaseProlonged { fence_timeout_ms: 2_000 })).await.unwrap();
+    }
+}
