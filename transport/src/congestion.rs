@@ -1,10 +1,12 @@
-//! Congestion control with a lowest rate, for connections on which heartbeats wait behind other
-//! messages.
+//! Congestion control for links that also carry heartbeats: Cubic, between a ceiling and a floor.
 //!
-//! Cubic takes every lost packet for a full link. With round trips of 300 ms and 1 % loss, it sends
-//! some 40 kB a second, however wide the link is. One large config would then hold up a node's
-//! lease until its tasks are fenced. With short round trips, Cubic's own smallest window is enough
-//! for the lowest rate, and nothing changes.
+//! Cubic sends more until a packet is lost, so it fills the queue in front of a narrow link. That
+//! queue may hold many seconds, and every heartbeat would wait in it. The ceiling sinks when
+//! packets come back late, which keeps the queue short.
+//!
+//! Cubic also takes every lost packet for a full link. With round trips of 300 ms and 1 % loss, it
+//! sends some 40 kB a second, however wide the link is. The floor keeps a lowest rate there. With
+//! short round trips, Cubic's own smallest window is enough for that rate.
 
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
@@ -12,34 +14,84 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Cubic, whose window stays large enough for `bytes_per_second`, as far as its initial window
-/// allows.
-pub(crate) struct FlooredConfig {
-    pub(crate) cubic: Arc<CubicConfig>,
-    pub(crate) bytes_per_second: u32,
+/// A connection that has not filled its window for this long no longer knows how wide its link is.
+const WIDTH_KNOWN_FOR: Duration = Duration::from_secs(1);
+
+/// It then keeps at most this many times its lowest ceiling: enough packets for the peer to
+/// acknowledge them at once.
+const AFTER_PAUSE_FACTOR: u64 = 3;
+
+/// The bounds of a connection's congestion window.
+#[derive(Debug, Clone, Copy)]
+pub struct WindowBounds {
+    /// Nothing slows a connection below this rate, as far as its initial window allows.
+    pub bytes_per_second_min: u32,
+    /// A connection slows down when its packets wait in queues for longer than this.
+    pub queue_max: Duration,
+    /// A queue does not bring the window below this, because others may have filled it.
+    pub packets_min: u16,
 }
 
-impl ControllerFactory for FlooredConfig {
+/// Makes the controller of each connection.
+pub(crate) struct BoundedConfig {
+    pub(crate) cubic: Arc<CubicConfig>,
+    pub(crate) bounds: WindowBounds,
+}
+
+impl ControllerFactory for BoundedConfig {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        Box::new(Floored {
-            cubic: Arc::clone(&self.cubic).build(now, mtu),
-            bytes_per_second: self.bytes_per_second,
-            round_trip: Duration::ZERO,
-        })
+        Box::new(Bounded::new(Arc::clone(&self.cubic).build(now, mtu), self.bounds, now, mtu))
     }
 }
 
-struct Floored {
+struct Bounded {
     cubic: Box<dyn Controller>,
-    bytes_per_second: u32,
+    bounds: WindowBounds,
     /// The shortest one that was seen, so that the queue of a full link does not raise the floor.
     round_trip: Duration,
+    ceiling_bytes: u64,
+    /// When the window last held data back.
+    filled_at: Instant,
+    mtu: u16,
 }
 
-impl Controller for Floored {
+impl Bounded {
+    fn new(cubic: Box<dyn Controller>, bounds: WindowBounds, now: Instant, mtu: u16) -> Self {
+        // The added half leaves room for the large packets that search for the MTU.
+        let ceiling_bytes = u64::from(bounds.packets_min) * u64::from(mtu) * 3 / 2;
+        Self { cubic, bounds, round_trip: Duration::ZERO, ceiling_bytes, filled_at: now, mtu }
+    }
+
+    fn ceiling(&self) -> u64 {
+        self.ceiling_bytes.max(self.lowest_ceiling())
+    }
+
+    fn lowest_ceiling(&self) -> u64 {
+        u64::from(self.bounds.packets_min) * u64::from(self.mtu)
+    }
+
+    /// Takes the acknowledgement of a packet. A whole window of late ones halves the ceiling, and
+    /// one of timely ones doubles it.
+    fn move_ceiling(&mut self, now: Instant, sent: Instant, bytes: u64, is_filled: bool) {
+        let queued = now.saturating_duration_since(sent).saturating_sub(self.round_trip);
+        if queued > self.bounds.queue_max {
+            self.ceiling_bytes = self.ceiling().saturating_sub(bytes / 2);
+        } else if is_filled {
+            self.ceiling_bytes = (self.ceiling() + bytes).min(self.cubic.window());
+        }
+        if is_filled {
+            self.filled_at = now;
+        } else if now > self.filled_at + WIDTH_KNOWN_FOR {
+            self.ceiling_bytes = self.ceiling_bytes.min(self.lowest_ceiling() * AFTER_PAUSE_FACTOR);
+        }
+    }
+}
+
+impl Controller for Bounded {
     fn window(&self) -> u64 {
-        let floor = (self.round_trip.as_secs_f64() * f64::from(self.bytes_per_second)) as u64;
-        self.cubic.window().max(floor.min(self.initial_window()))
+        let rate = f64::from(self.bounds.bytes_per_second_min);
+        let floor = (self.round_trip.as_secs_f64() * rate) as u64;
+        self.cubic.window().min(self.ceiling()).max(floor.min(self.initial_window()))
     }
 
     fn on_ack(
@@ -52,6 +104,7 @@ impl Controller for Floored {
     ) {
         self.round_trip = rtt.min();
         self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
+        self.move_ceiling(now, sent, bytes, !app_limited);
     }
 
     fn on_sent(&mut self, now: Instant, bytes: u64, last_packet: u64) {
@@ -67,6 +120,7 @@ impl Controller for Floored {
     }
 
     fn on_mtu_update(&mut self, mtu: u16) {
+        self.mtu = mtu;
         self.cubic.on_mtu_update(mtu);
     }
 
@@ -87,18 +141,36 @@ impl Controller for Floored {
 mod tests {
     use super::*;
 
-    fn window_after_many_losses(bytes_per_second: u32, round_trip_ms: u64) -> u64 {
+    fn controller(bytes_per_second_min: u32, round_trip_ms: u64) -> (Bounded, Instant) {
         let start = tokio::time::Instant::now().into_std();
         let mut config = CubicConfig::default();
         config.initial_window(64_000);
         let cubic = Arc::new(config).build(start, 1_200);
+        let queue_max = Duration::from_millis(100);
+        let bounds = WindowBounds { bytes_per_second_min, queue_max, packets_min: 4 };
         let round_trip = Duration::from_millis(round_trip_ms);
-        let mut floored = Floored { cubic, bytes_per_second, round_trip };
+        (Bounded { round_trip, ..Bounded::new(cubic, bounds, start, 1_200) }, start)
+    }
+
+    fn window_after_many_losses(bytes_per_second: u32, round_trip_ms: u64) -> u64 {
+        let (mut bounded, start) = controller(bytes_per_second, round_trip_ms);
         for second in 1..50 {
             let at = start + Duration::from_secs(second);
-            floored.on_congestion_event(at, at, false, 1_200);
+            bounded.on_congestion_event(at, at, false, 1_200);
         }
-        floored.window()
+        bounded.window()
+    }
+
+    #[test]
+    fn the_window_follows_the_width_of_a_link_that_loses_nothing() {
+        let (mut bounded, start) = controller(0, 0);
+        for (bytes_per_ms, expected) in [(10_000, 64_000), (200, 20_000), (32, 4_800)] {
+            for _ in 0..200 {
+                let queued = Duration::from_millis(bounded.window() / bytes_per_ms);
+                bounded.move_ceiling(start + queued, start, 1_200, true);
+            }
+            assert!(bounded.window().abs_diff(expected) < 1_500, "{}", bounded.window());
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! [`EndpointOptions::dial_timeout`]; and streams that wait for the peer end after
 //! [`EndpointOptions::idle_timeout`].
 
-use crate::congestion::FlooredConfig;
+use crate::congestion::BoundedConfig;
 use crate::identity::{Identity, IdentityHandle};
 use crate::limits::{Budget, CallLimits};
 use crate::pool::{Link, Pool};
@@ -45,18 +45,30 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::error;
 
+pub use crate::congestion::WindowBounds;
 pub use crate::server::PeerLimits;
 
 /// Round-trip time that is assumed before the first measurement; the first retransmission comes
 /// after three of them.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// Bytes sent before the first acknowledgement of a connection: a burst that default socket buffers
-/// hold.
+/// The window with which Cubic begins: a burst that default socket buffers hold.
 const INITIAL_CONGESTION_WINDOW_BYTES: u64 = 64 << 10;
 
-/// About 1 Mbit/s, at which the largest secret arrives in four seconds.
-const CONTROL_BYTES_PER_SECOND_MIN: u32 = 128 << 10;
+/// At the lowest rate, the largest secret arrives in four seconds. The queue is shorter than Raft's
+/// election timeout.
+const CONTROL_WINDOW: WindowBounds = WindowBounds {
+    bytes_per_second_min: 128 << 10,
+    queue_max: Duration::from_millis(100),
+    packets_min: 4,
+};
+
+/// A transfer accepts a longer queue, so that it still gets its share beside other programs.
+const BULK_WINDOW: WindowBounds = WindowBounds {
+    bytes_per_second_min: 0,
+    queue_max: Duration::from_millis(400),
+    packets_min: 16,
+};
 
 /// Largest packets that are tried, for networks with jumbo frames and for the loopback interface:
 /// 9000 bytes less the heads of IPv6 and UDP.
@@ -114,8 +126,7 @@ pub struct EndpointOptions {
     pub packet_bytes_max: u16,
     /// Maximum bytes in flight on one stream.
     pub stream_window_bytes: u32,
-    /// Lost packets do not slow a connection below this rate. With 0 they may slow it to any rate.
-    pub bytes_per_second_min: u32,
+    pub window: WindowBounds,
     /// For a manager's connection. Its window also applies to the answers to this node's own calls.
     pub manager: PeerLimits,
     /// The limits for a worker's connection.
@@ -142,7 +153,7 @@ impl EndpointOptions {
             keeps_managers: true,
             packet_bytes_max: PACKET_BYTES_MAX,
             stream_window_bytes: 4 << 20,
-            bytes_per_second_min: CONTROL_BYTES_PER_SECOND_MIN,
+            window: CONTROL_WINDOW,
             manager: PeerLimits { streams_max: 4096, window_bytes: 64 << 20 },
             worker: PeerLimits { streams_max: 64, window_bytes: 1 << 20 },
             reset_secret: None,
@@ -175,7 +186,7 @@ impl EndpointOptions {
             keeps_managers: false,
             packet_bytes_max: PACKET_BYTES_MAX,
             stream_window_bytes: 8 << 20,
-            bytes_per_second_min: 0,
+            window: BULK_WINDOW,
             manager: PeerLimits { streams_max: 256, window_bytes: 64 << 20 },
             // A worker only asks here. Pieces come as answers.
             worker: PeerLimits { streams_max: 256, window_bytes: 256 << 10 },
@@ -663,9 +674,9 @@ fn transport_config(options: &EndpointOptions, slowdown: u32) -> Arc<TransportCo
         .max_concurrent_uni_streams(VarInt::from_u32(1))
         .stream_receive_window(VarInt::from_u32(options.stream_window_bytes))
         .datagram_receive_buffer_size(None)
-        .congestion_controller_factory(Arc::new(FlooredConfig {
+        .congestion_controller_factory(Arc::new(BoundedConfig {
             cubic: Arc::new(congestion),
-            bytes_per_second: options.bytes_per_second_min,
+            bounds: options.window,
         }));
     Arc::new(config)
 }
