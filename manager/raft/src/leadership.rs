@@ -122,7 +122,7 @@ impl Watcher {
 
     /// Waits until the log has grown for a while, or this leader's lease may have ended.
     async fn look_is_due(&self, seen: &RaftMetrics<TypeConfig>) {
-        let lease = self.timing.silence_max();
+        let lease = self.timing.step_down_after();
         let lease_left = majority_silence(seen).and_then(|age| lease.checked_sub(age));
         let mut metrics = self.raft.metrics();
         let grown = async {
@@ -181,7 +181,7 @@ impl Watcher {
             return follower(leader.and_then(|id| peer_of(metrics, id)));
         }
         let has_quorum =
-            majority_silence(metrics).is_some_and(|age| age < self.timing.silence_max());
+            majority_silence(metrics).is_some_and(|age| age < self.timing.step_down_after());
         // Entries committed before this term are applied once an entry of this term is.
         let own_term_applied = metrics.last_applied.is_some_and(|id| {
             id.leader_id.term == metrics.current_term && id.leader_id.node_id == metrics.id

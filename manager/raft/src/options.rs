@@ -29,6 +29,9 @@ pub(crate) const LOG_ENTRIES_KEPT: u64 = 1_000;
 /// load of writes they would cost more than the writes.
 pub(crate) const SNAPSHOT_SPACING: Duration = Duration::from_secs(5);
 
+/// How long a leader waits for a majority that has become unreachable.
+pub(crate) const STEP_DOWN_PATIENCE: Duration = Duration::from_millis(1_500);
+
 /// Raft's times. A leader that is silent for `election_max` plus a random time between
 /// `election_min` and `election_max` is replaced; a leader that can't reach a majority for
 /// `election_max` takes no more writes.
@@ -77,11 +80,19 @@ impl Timing {
         (self.election_max * 4).max(Duration::from_secs(1))
     }
 
-    /// A member that has answered nothing that was sent within this time counts as unreachable. A
-    /// leader for which that is true of a majority has probably been replaced where it can't see
-    /// it.
+    /// A member that has answered nothing that was sent within this time counts as unreachable.
     pub(crate) fn silence_max(&self) -> Duration {
         self.election_max * 2
+    }
+
+    /// A leader that no majority has answered for this long ends its loops and sessions.
+    ///
+    /// The silence counts from when a heartbeat was sent, and the next one waits for its answer. So
+    /// it reaches two round trips without any fault, and more with each lost packet. Stepping down
+    /// costs every node its session, while staying is safe: each write, read and lease needs a
+    /// majority of its own.
+    pub(crate) fn step_down_after(&self) -> Duration {
+        self.silence_max() + STEP_DOWN_PATIENCE
     }
 
     /// The longest round trip to a new voter. The leader's lease counts from the moment a heartbeat

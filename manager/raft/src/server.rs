@@ -4,6 +4,8 @@ use super::Raft;
 use super::contact::Contacts;
 use super::disk::remove_unfinished;
 use super::error::LogError;
+use super::leadership::majority_silence;
+use super::options::STEP_DOWN_PATIENCE;
 use super::progress;
 use super::roster::Roster;
 use super::snapshot::SnapshotWriter;
@@ -179,11 +181,18 @@ impl Server {
         let answer = answer.map_err(|err| ServeError::Stopped(err.to_string()))?;
         let reply = VoteReply {
             vote: (&answer.vote).into(),
-            granted: answer.vote_granted,
+            granted: answer.vote_granted && !(method == Method::RaftPreVote && self.still_leads()),
             last: wire::log_id_to_wire(answer.last_log_id.as_ref()),
         };
         sender.send(&reply).await?;
         Ok(sender.finish().await?)
+    }
+
+    /// Whether this member leads, and has no reason yet to support an election. The library goes by
+    /// the leader's lease, which lapses between two answers of a distant majority.
+    fn still_leads(&self) -> bool {
+        let silence = majority_silence(&self.raft.metrics().borrow_watched());
+        silence.is_some_and(|silence| silence < STEP_DOWN_PATIENCE)
     }
 
     /// The vote of the leader that this member follows, if `candidate` stands for the very next

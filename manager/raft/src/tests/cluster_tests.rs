@@ -84,6 +84,16 @@ async fn minority_leader_refuses_and_says_who_is_missing() {
 }
 
 #[tokio::test]
+async fn leader_outlasts_a_second_without_its_only_follower() {
+    let cluster = Cluster::of(2).await;
+    let leader = cluster.leader().await;
+    cluster.wire.cut(3 - leader);
+    let handle = cluster.handle(leader);
+    eventually("the leader to step down", || !handle.leadership().borrow().is_leader()).await;
+    assert!(handle.majority_silence().unwrap() > Duration::from_secs(2));
+}
+
+#[tokio::test]
 async fn member_that_refuses_streams_is_asked_again_with_pauses() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
