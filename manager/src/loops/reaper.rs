@@ -10,6 +10,7 @@ use shoal_model::spec::OnPartition;
 use shoal_model::volume::VolumePolicy;
 use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Volume};
 use shoal_rules::orchestrator::{ATTEMPTS_PER_PLACE, ended_badly};
+use shoal_rules::task::is_on_down_node;
 use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State, holds_node};
@@ -62,7 +63,10 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
             actions.push(StoreAction::SetDesired { task_id: task.id, desired: TaskState::Remove });
         } else if ended {
             history.entry(place).or_default().push(task);
-        } else if task.desired == TaskState::Running && task.status.state == TaskState::Running {
+        } else if task.desired == TaskState::Running
+            && task.status.state == TaskState::Running
+            && !is_on_down_node(state, task)
+        {
             running.insert(place);
         }
     }

@@ -22,6 +22,7 @@ use shoal_model::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord, NetState
 use shoal_model::node::FULL_MESH_LABEL;
 use shoal_model::service::Canary;
 use shoal_model::{NetworkId, Node, NodeId, NodeState, ServiceId};
+use shoal_rules::task::is_lost;
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -395,6 +396,11 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
             if concerns(&change.before) || concerns(&change.after) {
                 dirty.insert(NetKey::Endpoint(EndpointId::Task(id)));
             }
+            // A task on a lost node leaves its host name to its replacement.
+            let task = change.newest().and_then(Entity::as_task);
+            let beside = task.into_iter().flat_map(|task| state.tasks_beside(task));
+            let lost = beside.filter(|old| old.node_id.is_some_and(|node| is_lost(state, node)));
+            dirty.extend(lost.map(|old| NetKey::Endpoint(EndpointId::Task(old.id))));
         }
         ObjectKey::Network(id) => {
             dirty.insert(NetKey::Network(id));

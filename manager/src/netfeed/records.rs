@@ -201,7 +201,9 @@ fn hostname(state: &State, task: &Task, node_id: NodeId) -> Option<String> {
     let name = task.hostname();
     // A replacement may need its peers to become ready, so the name must stop pointing at the lost
     // node at once.
-    let is_replaced = task.desired > TaskState::Running && is_lost(state, node_id);
+    let is_started = |other: &Task| other.desired == TaskState::Running && other.occupies_node();
+    let is_replaced = is_lost(state, node_id)
+        && (task.desired > TaskState::Running || state.tasks_beside(task).any(is_started));
     // A worker that calls itself `api.example.com` must not get the traffic for that server.
     let may_be_forged = name.contains('.')
         && state.service(task.service_id).is_none_or(|service| is_named_by_node(service));

@@ -176,7 +176,14 @@ impl DnsTable {
             self.services.insert(service.id, known);
         }
         let rotation = outlook.behind_name(service.on_partition, members.iter().copied());
-        let rotation: BTreeSet<_> = rotation.iter().map(|member| member.id).collect();
+        // A replacement may need the name of its slot to become ready.
+        let gives_way = |old: &NetEndpoint| {
+            old.last_resort
+                && outlook.suspects.contains(&old.node_id)
+                && members.iter().any(|new| new.name == old.name && new.node_id != old.node_id)
+        };
+        let rotation: BTreeSet<_> =
+            rotation.iter().filter(|it| !gives_way(it)).map(|member| member.id).collect();
         for attachment in &service.networks {
             let network_id = attachment.network_id;
             if !self.has_names(network_id) {

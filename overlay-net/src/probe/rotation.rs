@@ -49,19 +49,21 @@ impl Outlook<'_> {
     }
 
     /// Those of `members` that the name of their service leads to: the [rotation](Self::rotation),
-    /// or while that is empty, the tasks that answer although they are not ready.
+    /// or else the tasks that answer although they are not ready. Those also come before tasks that
+    /// neither the managers nor this node can reach.
     pub fn behind_name<'m>(
         &self,
         on_partition: OnPartition,
         members: impl Iterator<Item = &'m NetEndpoint> + Clone,
     ) -> Vec<&'m NetEndpoint> {
         let rotation = self.rotation(on_partition, members.clone());
-        if !rotation.is_empty() {
+        if rotation.iter().any(|it| it.in_rotation || !self.suspects.contains(&it.node_id)) {
             return rotation;
         }
-        members
+        let unready: Vec<_> = members
             .filter(|member| member.answers_unready && self.confirms(on_partition, member))
-            .collect()
+            .collect();
+        if unready.is_empty() { rotation } else { unready }
     }
 
     fn confirms(&self, on_partition: OnPartition, member: &NetEndpoint) -> bool {

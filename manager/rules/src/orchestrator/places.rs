@@ -5,6 +5,7 @@ use super::new_task::TaskFactory;
 use super::restart::{self, RestartDecision};
 use crate::defaults::{moved_port, route_ports};
 use crate::expansion::container_of;
+use crate::task::is_lost;
 use crate::{Moment, Pass};
 use shoal_model::command::StoreAction;
 use shoal_model::spec::OnPartition;
@@ -13,6 +14,10 @@ use shoal_store::{State, holds_node};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// A node that has returned has reported on all of its tasks within this time. Until then the store
+/// may show a task as serving that a reboot has ended.
+const RETURN_REPORTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The tasks of one place, oldest first.
 #[derive(Debug, Clone, Default)]
@@ -178,7 +183,7 @@ impl<'a> PlaceTasks<'a> {
                 }
             }
         }
-        self.hand_over(inputs, &stranded, &kept, pass);
+        self.hand_over(inputs, &stranded, &kept, not_before, pass);
         if fences && !stays {
             // The node may be back at any moment. The next task is made only once the store shows
             // both that this one is unwanted and that its node is still down, so that the node
@@ -198,13 +203,15 @@ impl<'a> PlaceTasks<'a> {
         }
     }
 
-    /// Replaces `stranded` tasks, but ends them only once another task of the place has a node. If
-    /// their node returns before that, they have never stopped. `others` are the other live tasks.
+    /// Replaces `stranded` tasks, but ends them only once another task of the place serves. If
+    /// their node returns before that, they have never stopped. A task that can't serve beside its
+    /// replacement ends as soon as that has a node. `others` are the other live tasks.
     fn hand_over(
         &self,
         inputs: &Inputs<'_>,
         stranded: &[&Arc<Task>],
         others: &[&Arc<Task>],
+        not_before: Option<Timestamp>,
         pass: &mut Pass,
     ) {
         let Some(first) = stranded.first() else {
@@ -216,22 +223,41 @@ impl<'a> PlaceTasks<'a> {
             task.status.state >= TaskState::Assigned
                 && inputs.down_nodes.of(task) == NodePresence::Present
         };
-        if self.wanted().any(|task| is_placed(task)) {
-            pass.actions.extend(stranded.iter().map(|task| end(task, TaskState::Shutdown)));
-        } else if others.is_empty() {
+        let placed = || self.wanted().filter(|task| is_placed(task));
+        let is_last_attempt = |task: &Task| {
+            task.status.state.is_terminal()
+                && restart::judge(inputs, &self.tasks, task) == RestartDecision::Stay
+        };
+        let is_decided = placed().any(|task| is_serving(task) || is_last_attempt(task));
+        let mut is_any_left = false;
+        for task in stranded {
+            if is_decided || (placed().next().is_some() && !may_serve_on(inputs.state, task)) {
+                pass.actions.push(end(task, TaskState::Shutdown));
+            } else {
+                is_any_left = true;
+            }
+        }
+        match others {
+            _ if !is_any_left => {}
             // A standby only gets ready. If the node returns and is given the standby too, the two
             // never run together.
-            pass.actions
-                .extend(TaskFactory::new(inputs).prepare(ReplicaKey::Slot(first.slot), None));
+            [] => pass
+                .actions
+                .extend(TaskFactory::new(inputs).prepare(ReplicaKey::Slot(first.slot), not_before)),
+            [standby] if is_placed(standby) => self.start(inputs, standby, pass),
+            _ => {}
         }
     }
 
     /// A task that was prepared beside another one starts when that one has stopped.
     fn start_prepared(&self, inputs: &Inputs<'_>, pass: &mut Pass) {
         let mut live = self.live();
-        let (Some(task), None) = (live.next(), live.next()) else {
-            return;
-        };
+        if let (Some(task), None) = (live.next(), live.next()) {
+            self.start(inputs, task, pass);
+        }
+    }
+
+    fn start(&self, inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) {
         if task.desired == TaskState::Ready && !self.is_blocked(inputs, pass) {
             pass.actions
                 .push(StoreAction::SetDesired { task_id: task.id, desired: TaskState::Running });
@@ -271,6 +297,25 @@ impl<'a> PlaceTasks<'a> {
     }
 }
 
+/// Whether a stranded task is worth keeping while its replacement starts, and may run beside it.
+fn may_serve_on(state: &State, task: &Task) -> bool {
+    is_serving(task)
+        && !task.of_job
+        && task.volumes.is_empty()
+        && task.node_id.is_some_and(|id| is_lost(state, id))
+}
+
+/// How much longer `task` goes on starting as the replacement of `old`, whose node has just
+/// returned. `None` if it is no such task, or if `old` is known to have survived.
+fn still_needed_for(inputs: &Inputs<'_>, task: &Task, old: &Task) -> Option<Duration> {
+    let replaces = task.desired == TaskState::Running
+        && task.on_partition == OnPartition::Keep
+        && task.node_id.is_some_and(|id| Some(id) != old.node_id)
+        && task.meta.created_at > old.meta.created_at;
+    let back_for = inputs.now.age(inputs.state.node(old.node_id?)?.meta.updated_at);
+    RETURN_REPORTED_WITHIN.checked_sub(back_for).filter(|left| replaces && !left.is_zero())
+}
+
 /// Keeps one of the `live` tasks, and during an update also the old one until the new one has
 /// proved itself. Returns the tasks that it ends.
 fn drop_doubles(inputs: &Inputs<'_>, live: &[&Arc<Task>], pass: &mut Pass) -> Vec<TaskId> {
@@ -294,7 +339,10 @@ fn drop_doubles(inputs: &Inputs<'_>, live: &[&Arc<Task>], pass: &mut Pass) -> Ve
     for task in live() {
         let is_newest = newest.is_some_and(|newest| newest.id == task.id);
         let is_old_one = keeps_both && task.id == old.id && !is_new(task);
-        if !is_newest && !is_old_one {
+        let rival = newest.filter(|_| is_new(task));
+        if let Some(left) = rival.and_then(|rival| still_needed_for(inputs, task, rival)) {
+            pass.wake_after(left);
+        } else if !is_newest && !is_old_one {
             pass.actions.push(end(task, TaskState::Shutdown));
             ended.push(task.id);
         }

@@ -57,7 +57,7 @@ fn a_task_without_a_replacement_is_not_given_up_after_a_day() {
 }
 
 #[test]
-fn a_stranded_task_ends_as_soon_as_its_replacement_has_a_node() {
+fn a_stranded_task_ends_as_soon_as_its_replacement_serves() {
     check(
         "node a
          service web 1
@@ -70,6 +70,36 @@ fn a_stranded_task_ends_as_soon_as_its_replacement_has_a_node() {
          heal a
          containers 1",
     );
+}
+
+/// The only replica is on a silent node, and its replacement takes long to start.
+fn slow_failover() -> World {
+    let mut world = World::new();
+    play(&mut world, "node a\nservice web 1\nnode b");
+    world.warm = running(&world).into_iter().collect();
+    play(&mut world, "starting web\ncut a\nwait 5\ncontainers 2");
+    world
+}
+
+#[test]
+fn a_task_that_has_survived_serves_on_and_its_slow_replacement_is_dropped() {
+    let mut world = slow_failover();
+    play(&mut world, "wait 60\nleader\nheal a\nwait 5\ncontainers 2\nwait 10\n= web.1@a");
+    assert_eq!(running(&world), Vec::from_iter(world.warm.clone()));
+}
+
+#[test]
+fn a_replacement_keeps_its_head_start_if_the_returning_task_must_start_again_too() {
+    let mut world = slow_failover();
+    play(&mut world, "heal a\nwait 2");
+    world.warm.clear();
+    play(&mut world, "wait 20\nhealthy web\n= web.1@b\ncontainers 1");
+}
+
+#[test]
+fn replacements_that_fail_cost_a_stranded_task_nothing() {
+    let setup = "node a\nhistory 0\nservice web 1\nnode b";
+    check_unharmed(setup, "sick web failed\ncut a\nwait 30\nheal a\nwait 20");
 }
 
 #[test]
@@ -110,7 +140,7 @@ fn a_standby_that_is_rejected_is_tried_again_with_back_off() {
          sick web rejected
          cut a
          wait 5
-         = web.1@-
+         = web.1@- web.1@a
          well web
          wait 10
          = web.1@b",

@@ -93,6 +93,8 @@ pub(super) struct World {
     pub(super) sick: BTreeMap<ServiceId, TaskState>,
     /// Services whose health is not known yet.
     pub(super) starting: BTreeSet<ServiceId>,
+    /// The tasks that stay ready while the others of their service are starting.
+    pub(super) warm: BTreeSet<TaskId>,
     /// Hosts whose containers do not stop.
     pub(super) stuck: BTreeSet<NodeId>,
 }
@@ -126,6 +128,7 @@ impl World {
             containers: BTreeMap::new(),
             sick: BTreeMap::new(),
             starting: BTreeSet::new(),
+            warm: BTreeSet::new(),
             stuck: BTreeSet::new(),
         };
         world.apply(vec![StoreAction::Create(Object::Cluster(Box::new(cluster)))]);
@@ -288,7 +291,7 @@ impl World {
 
     /// Once it runs, it also serves.
     fn is_ready(&self, task: &Task) -> bool {
-        !self.starting.contains(&task.service_id)
+        !self.starting.contains(&task.service_id) || self.warm.contains(&task.id)
     }
 
     fn report(&self, task: &Task, state: TaskState) -> StoreAction {
