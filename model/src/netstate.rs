@@ -295,6 +295,14 @@ pub struct NetEndpoint {
     /// A task's [`crate::Task::version`], and otherwise 0.
     #[serde(default, with = "Added::<9, 284>")]
     pub version: u64,
+    /// Set if the task's node is lost, and the task will not go on even if that node returns. The
+    /// value says whether it stops by itself or may still be running.
+    #[serde(default, with = "Added::<10, 500>")]
+    pub given_up: Option<OnPartition>,
+    /// When the task's previous container ended, if it had one. The next one has the same
+    /// addresses, but knows none of its connections.
+    #[serde(default, with = "Added::<10, 501>")]
+    pub last_exit_at: Option<crate::Timestamp>,
 }
 
 impl Indexed for NetEndpoint {

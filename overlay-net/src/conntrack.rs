@@ -1,19 +1,28 @@
 //! Deletes conntrack entries. NAT decides only once per connection, so entries with an outdated
 //! decision must go.
+//!
+//! An open TCP connection to a backend that is gone is reset first, because its client may wait for
+//! an answer for ever: the entry is marked as dead, the client is nudged into sending a packet, and
+//! the packet filter answers that with a reset. A backend that was restarted answers by itself.
 
 use crate::host_addresses::host_addresses;
 use crate::nft::{Attrs, attributes, request};
-use crate::plan::{FlowTargets, StaleFlows};
+use crate::nudge;
+use crate::plan::{DEAD, FlowTargets, StaleFlows};
 use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 /// `NFNL_SUBSYS_CTNETLINK`.
 const SUBSYSTEM: u16 = 1 << 8;
+const UPDATE: u16 = SUBSYSTEM;
 const GET: u16 = SUBSYSTEM | 1;
 const DELETE: u16 = SUBSYSTEM | 2;
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
+const TUPLE_ZONE: u16 = 3;
+const PROTOCOL_INFO: u16 = 4;
 const MARK: u16 = 8;
 const ZONE: u16 = 18;
 const NLA_F_NESTED: u16 = 0x8000;
@@ -21,12 +30,18 @@ const NLA_F_NESTED: u16 = 0x8000;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
+/// How often a client is nudged, since packets get lost.
+const NUDGES: u32 = 3;
+/// Linux answers only one nudge in half a second.
+const NUDGE_PERIOD: Duration = Duration::from_millis(700);
+
 /// One direction of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Tuple {
     source: IpAddr,
     destination: IpAddr,
     protocol: u8,
+    source_port: u16,
     destination_port: u16,
 }
 
@@ -35,6 +50,7 @@ impl Tuple {
         let mut source = None;
         let mut destination = None;
         let mut protocol = None;
+        let mut source_port = 0;
         let mut destination_port = 0;
         for (kind, value) in attributes(bytes) {
             for (field, value) in attributes(value) {
@@ -42,6 +58,7 @@ impl Tuple {
                     (1, 1 | 3) => source = address(value),
                     (1, 2 | 4) => destination = address(value),
                     (2, 1) => protocol = value.first().copied(),
+                    (2, 2) => source_port = u16::from_be_bytes(value.try_into().ok()?),
                     (2, 3) => destination_port = u16::from_be_bytes(value.try_into().ok()?),
                     _ => {}
                 }
@@ -51,6 +68,7 @@ impl Tuple {
             source: source?,
             destination: destination?,
             protocol: protocol?,
+            source_port,
             destination_port,
         })
     }
@@ -95,11 +113,46 @@ fn to_forget(
     }
 }
 
-/// A connection that is to be forgotten.
+/// Whether this is an established TCP connection. One that came through the tunnel, and so has a
+/// zone, is left to the node at which it entered.
+fn is_open(connection: &[u8]) -> bool {
+    const INFO_TCP: u16 = 1;
+    const STATE: u16 = 1;
+    const ESTABLISHED: u8 = 3;
+    matches!(nested(connection, &[PROTOCOL_INFO, INFO_TCP, STATE]), Some([ESTABLISHED]))
+        && nested(connection, &[TUPLE_ORIGINAL, TUPLE_ZONE]).is_none()
+}
+
+fn nested<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
+    path.iter().try_fold(bytes, |outer, kind| Some(attributes(outer).find(|it| it.0 == *kind)?.1))
+}
+
+/// A connection that may lead to the wrong place.
 #[derive(Debug)]
 struct Stale {
     family: i32,
     attrs: Attrs,
+    reply: Tuple,
+    cure: Cure,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cure {
+    Forget,
+    /// The client gets a reset, and then the connection is forgotten.
+    Reset,
+    /// The client is nudged, and the backend resets the connection unless it knows it.
+    Verify,
+}
+
+impl Stale {
+    /// Sends a request about this entry. Returns false if it has already expired.
+    fn change(&self, kind: u16, attrs: &Attrs) -> io::Result<bool> {
+        match request(kind, self.family as u8, attrs, false) {
+            Err(err) if err.raw_os_error() == Some(libc::ENOENT) => Ok(false),
+            other => other.map(|_| true),
+        }
+    }
 }
 
 /// The outcome of a walk over all connections.
@@ -115,7 +168,34 @@ pub(crate) struct Walk {
 /// Forgets the connections that `what` selects. Blocks.
 pub(crate) fn forget(what: &StaleFlows) -> io::Result<Walk> {
     let (stale, walk) = stale(what)?;
-    Ok(Walk { forgotten: remove(stale)?, ..walk })
+    let (closed, open): (Vec<_>, Vec<_>) =
+        stale.into_iter().partition(|it| it.cure == Cure::Forget);
+    let mut forgotten = remove(closed)?;
+    for dead in open.iter().filter(|it| it.cure == Cure::Reset) {
+        forgotten += usize::from(dead.change(UPDATE, &dead.attrs.clone().be32(MARK, DEAD))?);
+    }
+    if !open.is_empty() {
+        // The next change of the network must not wait for this. The thread ends by itself.
+        std::thread::Builder::new().name("resets".to_owned()).spawn(move || wake_clients(open))?;
+    }
+    Ok(Walk { forgotten, ..walk })
+}
+
+fn wake_clients(mut open: Vec<Stale>) {
+    for _ in 0..NUDGES {
+        for Stale { reply, .. } in &open {
+            let server = SocketAddr::new(reply.source, reply.source_port);
+            let client = SocketAddr::new(reply.destination, reply.destination_port);
+            if let Err(err) = nudge::send(server, client) {
+                tracing::debug!(%client, %err, "the client of a stale connection is unreachable");
+            }
+        }
+        std::thread::sleep(NUDGE_PERIOD);
+    }
+    open.retain(|it| it.cure == Cure::Reset);
+    if let Err(err) = remove(open) {
+        tracing::warn!(%err, "failed to forget connections that were reset");
+    }
 }
 
 /// Finds the stale connections, and reports which UDP flows there are.
@@ -138,9 +218,15 @@ fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, Walk)> {
         walk.has_udp_flows |= first.protocol == UDP && first.destination != second.source;
         let mark =
             part(MARK).and_then(|(_, mark)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
-        if !to_forget(what, &host, [first, second], mark) {
+        let cure = if what.gone.contains(&second.source) && is_open(&connection) {
+            Cure::Reset
+        } else if to_forget(what, &host, [first, second], mark) {
+            Cure::Forget
+        } else if what.restarted.contains(&second.source) && is_open(&connection) {
+            Cure::Verify
+        } else {
             continue;
-        }
+        };
         // The entry is identified by its reply tuple. Since the walk, the client may have opened a
         // connection to another backend from the same port, whose original tuple and even id can
         // equal those of the old one.
@@ -149,7 +235,7 @@ fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, Walk)> {
             attrs = attrs.bytes(ZONE, zone);
         }
         let family = if first.source.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
-        found.push(Stale { family, attrs });
+        found.push(Stale { family, attrs, reply: second, cure });
     }
     Ok((found, walk))
 }
@@ -157,12 +243,7 @@ fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, Walk)> {
 fn remove(stale: Vec<Stale>) -> io::Result<usize> {
     let mut removed = 0;
     for connection in stale {
-        match request(DELETE, connection.family as u8, &connection.attrs, false) {
-            Ok(_) => removed += 1,
-            // The connection has already expired.
-            Err(err) if err.raw_os_error() == Some(libc::ENOENT) => {}
-            Err(err) => return Err(err),
-        }
+        removed += usize::from(connection.change(DELETE, &connection.attrs)?);
     }
     Ok(removed)
 }

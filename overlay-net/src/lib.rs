@@ -14,6 +14,8 @@
 //!   function of the cluster's network state, this node, its containers, and the peers that it
 //!   suspects to be down.
 //! * `apply` brings the kernel in line with a plan. The packet filter changes in one transaction.
+//! * `conntrack` ends the tracked connections that lead to the wrong place, and `nudge` makes their
+//!   clients notice.
 //! * `mesh` has the node's WireGuard keys and its device, which is in the kernel or in netd. It
 //!   also handles peers, the rotation of keys, and relays.
 //! * `netd` is the process that keeps running while the daemon restarts. It holds the userspace
@@ -61,6 +63,7 @@ pub mod mesh;
 pub mod metrics;
 pub mod netd;
 mod nft;
+mod nudge;
 mod overlay;
 pub mod plan;
 pub mod ports;

@@ -183,6 +183,9 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
         answers_unready: is_stable && answers_unready(task) && !is_lost(state, node_id),
         hostname: hostname(state, task, node_id).unwrap_or_default(),
         version: task.version,
+        given_up: (task.desired > TaskState::Running && is_lost(state, node_id))
+            .then_some(task.on_partition),
+        last_exit_at: task.status.exits.last().map(|exit| exit.at),
     })
 }
 
@@ -226,6 +229,8 @@ fn attachment(state: &State, attachment: &Attachment) -> NetEndpoint {
         in_rotation: !is_lost(state, attachment.node_id),
         last_resort: state.node(attachment.node_id).is_some() && is_lost(state, attachment.node_id),
         answers_unready: false,
+        given_up: None,
+        last_exit_at: None,
         hostname: String::new(),
         version: 0,
     }

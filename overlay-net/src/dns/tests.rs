@@ -93,6 +93,8 @@ fn state(text: &str) -> NetState {
                     in_rotation: !rest.contains(&"out"),
                     last_resort: false,
                     answers_unready: false,
+                    given_up: None,
+                    last_exit_at: None,
                     version: 0,
                     hostname: rest.iter().filter_map(|word| word.strip_prefix("host=")).collect(),
                 };
@@ -108,6 +110,8 @@ fn state(text: &str) -> NetState {
                     in_rotation: true,
                     last_resort: false,
                     answers_unready: false,
+                    given_up: None,
+                    last_exit_at: None,
                     version: 0,
                     hostname: String::new(),
                 };

@@ -160,6 +160,8 @@ mod tests {
             in_rotation,
             last_resort: false,
             answers_unready: false,
+            given_up: None,
+            last_exit_at: None,
             version: 0,
             hostname: String::new(),
         })

@@ -333,19 +333,24 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
 }
 
 /// Selects the path for packets of connections to published ports. The first packet is marked when
-/// its backend is chosen.
+/// its backend is chosen. Also resets the connections that are marked as dead.
 fn add_marks(member_index: MemberIndex, names: &LinkNames, chains: &mut Chains) {
     const BEFORE_DNAT: i32 = -150;
     const AFTER_SNAT: i32 = 200;
     let incoming = by_sender(Rule::default().input_is(&names.tunnel).new_connection())
         .with(Expr::lookup("tunnel_ends", REG0, Some(REG0)))
         .with(Expr::set_connection_mark(REG0));
-    let mut prerouting = vec![incoming];
+    let dead = || Rule::default().connection_mark(KIND_MASK, marks::DEAD).reply(false).resets();
+    let mut prerouting = vec![dead(), incoming];
     prerouting.extend(outgoing_marks(member_index));
     let at = (ChainKind::Filter, ChainHook::Prerouting, BEFORE_DNAT);
     chains.base("mark", at, prerouting);
     let at = (ChainKind::Route, ChainHook::Output, BEFORE_DNAT);
-    chains.base("mark_local", at, outgoing_marks(member_index));
+    chains.base(
+        "mark_local",
+        at,
+        [dead()].into_iter().chain(outgoing_marks(member_index)).collect(),
+    );
     // The mark would send the tunnel's own packet into the tunnel again.
     let unmark = Rule::default()
         .output_is(&names.tunnel)

@@ -3,18 +3,21 @@
 use super::input::PlanInput;
 use super::marks::{OUTGOING, PUBLISHED_MASK};
 use super::member_index::{MEMBERS_MAX, MemberIndex};
+use shoal_model::Timestamp;
 use shoal_model::network::Subnets;
-use shoal_model::spec::{Protocol, PublishMode};
+use shoal_model::spec::{OnPartition, Protocol, PublishMode};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The backends that accept connections, and the addresses and ports that clients connect to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FlowTargets {
-    /// Addresses of all endpoints, whether they take new connections or not.
+    /// Addresses of all endpoints that may be alive, whether they take new connections or not.
     pub endpoints: BTreeSet<IpAddr>,
     /// Addresses of those that take new connections.
     pub rotation: BTreeSet<IpAddr>,
+    /// Addresses of those that serve with a new container, each with the end of the previous one.
+    pub restarts: BTreeSet<(IpAddr, Timestamp)>,
     pub vips: BTreeSet<IpAddr>,
     /// Published UDP ports.
     pub udp_ports: BTreeSet<u16>,
@@ -25,6 +28,8 @@ pub struct FlowTargets {
 pub struct StaleFlows {
     /// Backends that no longer exist, so that their connections are dead.
     pub gone: BTreeSet<IpAddr>,
+    /// Backends with a new container. Clients may not have heard that the old one has ended.
+    pub restarted: BTreeSet<IpAddr>,
     /// Backends that take no new connections. Their UDP flows move to another backend, and TCP
     /// connections may finish.
     pub resting: BTreeSet<IpAddr>,
@@ -59,9 +64,19 @@ impl FlowTargets {
     pub(super) fn of(input: &PlanInput<'_>) -> Self {
         let mut flow_targets = Self::default();
         for member in input.state.endpoints.values() {
-            for endpoint in &member.endpoints {
-                flow_targets.endpoints.insert(IpAddr::V4(endpoint.ipv4));
-                flow_targets.endpoints.extend(endpoint.ipv6.map(IpAddr::V6));
+            let is_dead = match member.given_up {
+                None => false,
+                Some(OnPartition::Stop) => true,
+                // A task that only the managers can't reach may finish its connections.
+                Some(OnPartition::Keep) => input.outlook.suspects.contains(&member.node_id),
+            };
+            if is_dead {
+                continue;
+            }
+            let restart = member.last_exit_at.filter(|_| member.in_rotation);
+            for address in member.endpoints.iter().flat_map(super::balance::addresses) {
+                flow_targets.endpoints.insert(address);
+                flow_targets.restarts.extend(restart.map(|at| (address, at)));
             }
         }
         let members = super::balance::members(input.state);
@@ -101,6 +116,7 @@ impl FlowTargets {
         }
         replace(&mut self.endpoints, &before.endpoints, &after.endpoints);
         replace(&mut self.rotation, &before.rotation, &after.rotation);
+        replace(&mut self.restarts, &before.restarts, &after.restarts);
         replace(&mut self.vips, &before.vips, &after.vips);
         replace(&mut self.udp_ports, &before.udp_ports, &after.udp_ports);
     }
@@ -114,6 +130,7 @@ impl FlowTargets {
         };
         StaleFlows {
             gone: without(&old.endpoints, &self.endpoints),
+            restarted: self.restarts.difference(&old.restarts).map(|it| it.0).collect(),
             resting: without(&old.rotation, &self.rotation),
             new_vips: without(&self.vips, &old.vips),
             new_udp_ports: self.udp_ports.difference(&old.udp_ports).copied().collect(),

@@ -18,6 +18,10 @@ pub(super) const PUBLISHED: u32 = 0x5311_0000;
 /// with the number.
 pub(super) const INCOMING: u32 = 0x5312_0000;
 
+/// Marks a connection whose backend is gone, so that its client gets a reset. All members use this
+/// same mark.
+pub(crate) const DEAD: u32 = 0x5313_0000;
+
 /// Mask that turns [`INCOMING`] into a reply's packet mark, by clearing the bit that [`OUTGOING`]
 /// lacks.
 pub(super) const INCOMING_TO_OUTGOING: u32 = !(INCOMING ^ OUTGOING);

@@ -28,7 +28,7 @@ pub(crate) use filter::{MESH_PACKETS, endpoint_elements};
 pub(crate) use links::{
     OUTGOING_MARKS, PROTOCOL, container_mac, endpoint_links, everywhere, tunnel_mac,
 };
-pub(crate) use marks::TUNNEL_VNI;
+pub(crate) use marks::{DEAD, TUNNEL_VNI};
 pub(crate) use member_index::{GROUP_BITS, GROUP_MASK, MARK_PRIORITY, TUNNEL_PORT, is_link_group};
 pub(crate) use peers::peers;
 

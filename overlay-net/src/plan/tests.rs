@@ -94,6 +94,8 @@ fn task(number: u8, service: u8, node: u8, in_rotation: bool) -> NetRecord {
         in_rotation,
         last_resort: false,
         answers_unready: false,
+        given_up: None,
+        last_exit_at: None,
         version: 0,
         hostname: String::new(),
     })

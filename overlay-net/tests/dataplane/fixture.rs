@@ -499,6 +499,8 @@ pub(crate) fn task(id: u8, of: &NetService, host: u8, endpoints: &[Endpoint]) ->
         in_rotation: true,
         last_resort: false,
         answers_unready: false,
+        given_up: None,
+        last_exit_at: None,
         version: 0,
         hostname: String::new(),
     }

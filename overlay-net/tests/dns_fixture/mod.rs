@@ -300,6 +300,8 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
             in_rotation: true,
             last_resort: false,
             answers_unready: false,
+            given_up: None,
+            last_exit_at: None,
             version: 0,
             hostname: String::new(),
         };

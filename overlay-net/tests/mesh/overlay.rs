@@ -190,6 +190,8 @@ fn records_of(host: &Host) -> [NetRecord; 3] {
             in_rotation: true,
             last_resort: false,
             answers_unready: false,
+            given_up: None,
+            last_exit_at: None,
             version: 0,
             hostname: String::new(),
         }),

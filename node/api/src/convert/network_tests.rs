@@ -202,6 +202,8 @@ fn view() -> NetworkView {
         in_rotation: true,
         last_resort: false,
         answers_unready: false,
+        given_up: None,
+        last_exit_at: None,
         version: 0,
         hostname: String::new(),
     };
