@@ -4,6 +4,7 @@ mod clones;
 mod damaged_logs;
 mod distance;
 mod failover;
+mod harmless;
 mod leaving;
 mod long_log;
 mod membership;
