@@ -14,6 +14,7 @@ use shoal_agent::{
     Agent, AgentClock, AgentDisk, AgentHandle, AgentOptions, RuntimeError, TaskRuntime,
 };
 use shoal_model::network::{WireGuardBackend, WireGuardDescription};
+use shoal_model::rank::MemoryKill;
 use shoal_model::{Availability, ContainerId, NodeDescription, Resources, Task, Timestamp};
 use shoal_transport::{Endpoint, EndpointOptions, IdentityHandle, JoinToken, NodeKey, join};
 use std::collections::BTreeSet;
@@ -218,6 +219,7 @@ impl TaskRuntime for NoContainers {
         &self,
         id: ContainerId,
         _known: Health,
+        _: Option<MemoryKill>,
     ) -> Result<ContainerChange, RuntimeError> {
         let mut stopped = self.stopped.subscribe();
         if stopped.wait_for(|all| all.contains(&id)).await.is_err() {
@@ -226,6 +228,7 @@ impl TaskRuntime for NoContainers {
         Ok(ContainerChange::Exited(Exit {
             exit_code: 137,
             oom_killed: false,
+            memory_kill: None,
             interrupted: false,
             fenced: false,
             at: Timestamp::default(),

@@ -15,6 +15,7 @@ use shoal_agent::runtime::{
 };
 use shoal_agent::{RuntimeError, TaskRuntime};
 use shoal_model::probe::{Check, ProbeKind};
+use shoal_model::rank::MemoryKill;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::OnPartition;
 use shoal_model::{ContainerId, ServiceId, Task, TaskId, Timestamp, fence};
@@ -314,6 +315,7 @@ fn exit(exit_code: i32) -> Exit {
     Exit {
         exit_code,
         oom_killed: false,
+        memory_kill: None,
         interrupted: false,
         fenced: false,
         at: Timestamp::default(),
@@ -404,7 +406,12 @@ impl TaskRuntime for FakeEngine {
         Ok(running)
     }
 
-    async fn changed(&self, id: ContainerId, _: Health) -> Result<ContainerChange, RuntimeError> {
+    async fn changed(
+        &self,
+        id: ContainerId,
+        _: Health,
+        _: Option<MemoryKill>,
+    ) -> Result<ContainerChange, RuntimeError> {
         let mut follow = self.state.subscribe();
         let ended = |state: &State| {
             let phase = state.containers.get(&id).map(|one| &one.phase);

@@ -101,6 +101,7 @@ pub mod project_files;
 mod protocol;
 pub mod query;
 pub mod quote;
+pub mod rank;
 pub mod reach;
 mod recorded_stack;
 pub mod redact;

@@ -409,6 +409,7 @@ impl Redact for TaskStatus {
             restarts: self.restarts,
             exits: self.exits.into_iter().map(exit).collect(),
             container: self.container,
+            memory_kill: self.memory_kill,
             ports: self.ports,
             refusals: self.refusals.redacted(),
             ..Self::default()

@@ -4,6 +4,7 @@ use crate::codec::{Added, Setting};
 use crate::lifecycle::{AnonymousVolume, Lifecycle, TaskTerms, slot_hostname};
 use crate::network::Endpoint;
 use crate::one_off::OneOff;
+use crate::rank::{MemoryKill, Shortage};
 use crate::spec::{NodeNetwork, OnPartition, PortConfig, PublishMode};
 use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -291,6 +292,9 @@ pub struct TaskStatus {
     /// reports them.
     #[serde(default, with = "Added::<10, 102>")]
     pub anonymous_volumes: Vec<AnonymousVolume>,
+    /// The last kill in any of its containers.
+    #[serde(default, with = "Added::<10, 400>")]
+    pub memory_kill: Option<MemoryKill>,
 }
 
 /// Maximum length of [`TaskStatus::nested_volumes`].
@@ -451,6 +455,16 @@ impl Task {
         !self.spec.networks.is_empty()
             || self.routed
             || self.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+    }
+
+    /// Its last kill for lack of memory. An older node reports only those that end a container.
+    pub fn memory_kill(&self) -> Option<MemoryKill> {
+        self.status.memory_kill.or_else(|| {
+            let exit =
+                self.status.exits.iter().rfind(|exit| exit.cause == ExitCause::OutOfMemory)?;
+            let shortage = Shortage::by_limit(self.spec.resources.limits.memory_bytes);
+            Some(MemoryKill { at: exit.at, shortage })
+        })
     }
 
     /// Whether the task is assigned to a node and not yet known to have ended.

@@ -1,5 +1,7 @@
 //! The crashes of a service's tasks, for `svc ls`, `svc explain` and conditions.
 
+use crate::memory_kills;
+use shoal_model::rank::{MemoryKill, Shortage};
 use shoal_model::task::{EXITS_KEPT_MAX, ExitCause};
 use shoal_model::{NodeId, Service, Task, TaskState, Timestamp};
 use shoal_store::State;
@@ -39,6 +41,8 @@ struct Crash<'a> {
     /// When the crash happened, by the clock of the task's node.
     at: Timestamp,
     cause: ExitCause,
+    /// It counts only for [`ExitCause::OutOfMemory`].
+    shortage: Shortage,
     exit_code: i32,
     reason: &'a str,
 }
@@ -91,7 +95,10 @@ impl<'a> Crashes<'a> {
         let last = self.by_place.get(&key(task))?.crashes.last()?;
         Some(match last.cause {
             ExitCause::Program => format!("it exited with code {}", last.exit_code),
-            ExitCause::OutOfMemory => "it ran out of memory and was killed".to_owned(),
+            ExitCause::OutOfMemory => format!(
+                "it ran out of memory and was killed: {}",
+                memory_kills::cause(task, last.shortage)
+            ),
             ExitCause::Unknown | ExitCause::Faulty | ExitCause::Interrupted => {
                 last.reason.to_owned()
             }
@@ -102,6 +109,13 @@ impl<'a> Crashes<'a> {
     pub fn has_own_words(&self, task: &Task) -> bool {
         let last = self.by_place.get(&key(task)).and_then(|series| series.crashes.last());
         last.is_some_and(|last| matches!(last.cause, ExitCause::Program | ExitCause::OutOfMemory))
+    }
+
+    /// A recent kill of one of the task's children, unless the task has crashed since.
+    pub fn survived_kill(&self, task: &Task) -> Option<MemoryKill> {
+        let kill = memory_kills::survived(task)?;
+        let is_last = crashes_of(task).all(|crash| crash.at < kill.at);
+        (is_last && self.now.since(kill.at) < CRASH_AGE_MAX).then_some(kill)
     }
 
     /// `None`: it has not crashed lately, nor has a task that it replaces.
@@ -116,7 +130,7 @@ impl<'a> Crashes<'a> {
             1 => format!("it has crashed: {how}"),
             count => format!("{mark}it has crashed {at_least}{count} times; the last time: {how}"),
         };
-        Some(Account { reason, fix: fix(task, last.cause), is_loop, last_at: last.at })
+        Some(Account { reason, fix: fix(task, last), is_loop, last_at: last.at })
     }
 }
 
@@ -126,9 +140,11 @@ fn key(task: &Task) -> Key {
 
 fn crashes_of(task: &Task) -> impl Iterator<Item = Crash<'_>> {
     let status = &task.status;
-    let exits = status.exits.iter().filter(|exit| exit.is_crash()).map(|exit| Crash {
+    let shortage = task.memory_kill().map_or(Shortage::Unknown, |kill| kill.shortage);
+    let exits = status.exits.iter().filter(|exit| exit.is_crash()).map(move |exit| Crash {
         at: exit.at,
         cause: exit.cause,
+        shortage,
         exit_code: exit.exit_code,
         reason: &exit.reason,
     });
@@ -136,25 +152,18 @@ fn crashes_of(task: &Task) -> impl Iterator<Item = Crash<'_>> {
     let never_ran = (status.state == TaskState::Failed && status.exits.is_empty()).then(|| Crash {
         at: status.at,
         cause: ExitCause::Faulty,
+        shortage,
         exit_code: 0,
         reason: &status.err,
     });
     exits.chain(never_ran)
 }
 
-fn fix(task: &Task, cause: ExitCause) -> String {
-    let name = &task.service_name;
-    match (cause, task.spec.resources.limits.memory_bytes) {
-        (ExitCause::OutOfMemory, 0) => format!(
-            "it has no limit, so its node is short of memory: reserve what it needs with \
-             `shoal svc update --reserve-memory SIZE {name}`, or run less on that node"
-        ),
-        (ExitCause::OutOfMemory, limit) => format!(
-            "raise its limit of {} MiB with `shoal svc update --limit-memory SIZE {name}`, or make the \
-             program use less",
-            limit >> 20
-        ),
-        _ => see_logs(name),
+fn fix(task: &Task, crash: &Crash<'_>) -> String {
+    if crash.cause == ExitCause::OutOfMemory {
+        memory_kills::advice(task, crash.shortage)
+    } else {
+        see_logs(&task.service_name)
     }
 }
 

@@ -89,6 +89,7 @@ pub mod ingress_ports;
 pub mod judge;
 pub mod labels;
 pub mod login_providers;
+pub mod memory_kills;
 pub mod network;
 pub mod one_off;
 pub mod orchestrator;

@@ -2,6 +2,7 @@
 
 use shoal_model::error::printable_bytes;
 use shoal_model::lifecycle::{ANONYMOUS_VOLUMES_MAX, AnonymousVolume, Lifecycle};
+use shoal_model::rank::MemoryKill;
 use shoal_model::spec::PortConfig;
 use shoal_model::task::{
     ContainerStatus, EXITS_KEPT_MAX, ExitRecord, NESTED_VOLUMES_MAX, NestedVolume,
@@ -37,6 +38,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         nested_volumes,
         awaits_port,
         anonymous_volumes,
+        memory_kill,
     } = reported;
     let time = |at: Timestamp| at.min(now.plus(CLOCK_LEAD_MAX)).max(Timestamp(0));
     let text = |text: &str| printable_bytes(text, STATUS_TEXT_BYTES_MAX);
@@ -56,6 +58,8 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         ready,
         restarts,
         exits: exits.into_iter().skip(older_exits).map(exit).collect(),
+        memory_kill: memory_kill
+            .map(|MemoryKill { at, shortage }| MemoryKill { at: time(at), shortage }),
         container: container.inspect(
             |ContainerStatus { container_id: _, pid: _, exit_code: _, has_volumes: _ }| (),
         ),

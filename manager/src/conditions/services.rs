@@ -15,6 +15,7 @@ use shoal_model::task::ExitCause;
 use shoal_model::{Service, ServiceId, Task, TaskState};
 use shoal_rules::arguments::is_plain;
 use shoal_rules::crashes::Crashes;
+use shoal_rules::memory_kills;
 use shoal_rules::orchestrator::{Obstacle, obstacle};
 use shoal_rules::project_copies::report;
 use shoal_rules::rollback::outdated_secret;
@@ -161,23 +162,22 @@ fn crash_loop(
 
 /// A change of the tasks' spec, such as a higher limit, ends it at once.
 fn out_of_memory(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
-    let was_killed = |task: &Task| {
-        let mut kills =
-            task.status.exits.iter().filter(|exit| exit.cause == ExitCause::OutOfMemory);
+    let tasks = inputs.state.tasks_by_service(service.id).filter(|task| {
+        task.spec_version == service.spec_version && task.desired != TaskState::Remove
+    });
+    let (task, kill) = tasks
+        .filter_map(|task| Some((task, task.memory_kill()?)))
         // The node's clock may be ahead.
-        kills.any(|exit| inputs.now.since(exit.at.min(task.meta.updated_at)) < HOUR)
-    };
-    let tasks = inputs.state.tasks_by_service(service.id);
-    let task = tasks
-        .filter(|task| {
-            task.spec_version == service.spec_version && task.desired != TaskState::Remove
-        })
-        .find(|task| was_killed(task))?;
-    let why = match task.spec.resources.limits.memory_bytes >> 20 {
-        0 => Sentence::public("because its node ran out of memory"),
-        limit => sentence!("for lack of memory; its limit is {limit} MiB", limit),
-    };
-    let reason = sentence!("a task of service `{about}` was killed {why}", about, why);
+        .filter(|(task, kill)| inputs.now.since(kill.at.min(task.meta.updated_at)) < HOUR)
+        .max_by_key(|(_, kill)| kill.at)?;
+    let who = if memory_kills::survived(task).is_some() { "a process" } else { "a task" };
+    let why = Sentence::unmarked(memory_kills::cause(task, kill.shortage));
+    let reason = sentence!(
+        "{who} of service `{about}` was killed for lack of memory: {why}",
+        who,
+        about,
+        why
+    );
     Some(about.warning(Kind::OutOfMemory, &reason, &explain(about)))
 }
 

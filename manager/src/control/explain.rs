@@ -4,6 +4,7 @@ use super::handler::{Call, Handler};
 use crate::loops::scheduler::{cluster_of, request_of};
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
+use shoal_model::rank::MemoryKill;
 use shoal_model::service::UpdateState;
 use shoal_model::spec::RestartCondition;
 use shoal_model::stack::DeploymentState;
@@ -15,6 +16,7 @@ use shoal_model::{
 };
 use shoal_rules::crashes::{self, Account, Crashes};
 use shoal_rules::judge::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures};
+use shoal_rules::memory_kills;
 use shoal_rules::orchestrator::{Obstacle, obstacle};
 use shoal_rules::task::serves;
 use shoal_rules::volumes::{failover, stranded};
@@ -94,7 +96,10 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     let crashes = Crashes::of(state, service, now);
     let (mut crashed, mut misplaced): (Vec<_>, Vec<_>) =
         newest_of_slots(state, service).into_iter().partition(|task| is_fine(state, task));
-    crashed.retain(|task| serves(state, task) && crashes.account(task).is_some());
+    crashed.retain(|task| {
+        serves(state, task)
+            && (crashes.account(task).is_some() || crashes.survived_kill(task).is_some())
+    });
     misplaced.append(&mut crashed);
     let placement = misplaced
         .iter()
@@ -436,12 +441,23 @@ fn explain_task(
             "fix the service with `shoal svc update`, or provide what is missing on the \
                            node; the task is retried automatically"
                 .to_owned();
+    } else if let Some(kill) = crashes.survived_kill(task).filter(|_| !crashes.is_looping(task)) {
+        explain_kill(task, kill, &mut explanation);
     } else if let Some(account) = crashes.account(task) {
         explain_crashes(task, account, &mut explanation);
     } else if status.has_flapped() || status.exits.last().is_some_and(ExitRecord::is_success) {
         explanation.fix = crashes::see_logs(name);
     }
     explanation
+}
+
+/// Adds the kill of one of its children to what a task does now.
+fn explain_kill(task: &Task, kill: MemoryKill, explanation: &mut TaskExplanation) {
+    let reason = memory_kills::lost_process(task, kill);
+    explanation.recovered = task.status.ready;
+    explanation.fix = memory_kills::advice(task, kill.shortage);
+    explanation.reason =
+        if task.status.ready { reason } else { format!("{reason}; now {}", explanation.reason) };
 }
 
 /// Adds the crashes of a task that is still wanted to what it does now.

@@ -7,6 +7,7 @@ use shoal_model::condition::{Condition, Subject};
 use shoal_model::event::{Event, EventType, NODE_ID_LABEL, SERVICE_NAME_LABEL, Scope};
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::placement::Move;
+use shoal_model::rank::Shortage;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::{DeploymentState, Stack};
 use shoal_model::task::ExitCause;
@@ -80,6 +81,9 @@ fn of_task(old: Option<&Task>, task: &Task, time: Timestamp) -> Option<Event> {
         event = event.with("exitCode", exit.exit_code.to_string());
         if exit.cause == ExitCause::OutOfMemory {
             event = event.with("oom", "true");
+            if let Some(kill) = task.memory_kill() {
+                event = event.with(Shortage::ATTRIBUTE, kill.shortage.as_str());
+            }
         }
     }
     Some(event)

@@ -22,6 +22,7 @@ use shoal_model::error::chain;
 use shoal_model::lifecycle::Lifecycle;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::probe::{Check, ProbeKind};
+use shoal_model::rank::MemoryKill;
 use shoal_model::reach::TASK_ID_LABEL;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
@@ -366,6 +367,7 @@ impl TaskRuntime for EngineRuntime {
         &self,
         id: ContainerId,
         known: Health,
+        known_kill: Option<MemoryKill>,
     ) -> Result<ContainerChange, RuntimeError> {
         let name = id.to_string();
         let filter = EventFilter {
@@ -377,7 +379,8 @@ impl TaskRuntime for EngineRuntime {
             Err(err) if err.kind() == ErrorKind::NotFound => return Ok(removed()),
             Err(err) => return Err(error(err)),
         };
-        tokio::pin!(ended);
+        let killed = self.engine.survived_kill(&name, known_kill);
+        tokio::pin!(ended, killed);
         // The container is inspected again after subscribing to events, so that no change in
         // between is missed.
         let mut events = None;
@@ -393,8 +396,10 @@ impl TaskRuntime for EngineRuntime {
                 return Ok(ContainerChange::Health(health));
             }
             if health == Health::Unchecked {
-                (&mut ended).await;
-                continue;
+                tokio::select! {
+                    _ = &mut ended => continue,
+                    kill = &mut killed => return Ok(ContainerChange::Killed(kill)),
+                }
             }
             let Some(stream) = &mut events else {
                 let stream = self.engine.events(filter.clone()).await.map_err(error)?;
@@ -403,6 +408,7 @@ impl TaskRuntime for EngineRuntime {
             };
             tokio::select! {
                 _ = &mut ended => {}
+                kill = &mut killed => return Ok(ContainerChange::Killed(kill)),
                 event = stream.next() => {
                     // Missed events end the stream: resubscribe and check the state.
                     if !matches!(event, Some(Ok(_))) {
@@ -570,6 +576,7 @@ fn exit(info: &ContainerInfo) -> Exit {
     Exit {
         exit_code: info.state.exit_code,
         oom_killed: info.state.oom_killed,
+        memory_kill: info.state.memory_kill,
         interrupted: info.state.interrupted,
         fenced: info.state.fenced,
         at: info.state.finished_at.unwrap_or(info.created),
@@ -581,6 +588,7 @@ fn removed() -> ContainerChange {
     ContainerChange::Exited(Exit {
         exit_code: REMOVED_EXIT_CODE,
         oom_killed: false,
+        memory_kill: None,
         interrupted: false,
         fenced: false,
         at: Timestamp::default(),

@@ -23,7 +23,10 @@ pub(crate) fn cause(exit: &Exit, end: &End) -> ExitCause {
 pub(crate) fn describe(exit: &Exit) -> String {
     match exit.exit_code {
         _ if !exit.reason.is_empty() => exit.reason.clone(),
-        code if exit.oom_killed => format!("out of memory: exit code {code}"),
+        code if exit.oom_killed => {
+            let why = exit.memory_kill.map(|kill| format!("; {}", kill.shortage.clause()));
+            format!("out of memory: exit code {code}{}", why.unwrap_or_default())
+        }
         0 => "task: exited with code 0".to_owned(),
         code => format!("task: non-zero exit ({code})"),
     }

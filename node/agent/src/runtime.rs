@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use shoal_model::cluster::Redacted;
 use shoal_model::lifecycle::AnonymousVolume;
 use shoal_model::probe::{Check, ProbeKind};
+use shoal_model::rank::MemoryKill;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::PortConfig;
 use shoal_model::task::{ContainerStatus, NestedVolume};
@@ -96,6 +97,8 @@ pub struct Exit {
     pub exit_code: i32,
     /// Whether the kernel killed the container because memory ran out.
     pub oom_killed: bool,
+    /// The last kill of any of its processes.
+    pub memory_kill: Option<MemoryKill>,
     /// Whether the run was cut short: the lease ran out, the daemon stopped it, or its shim or
     /// machine is gone.
     pub interrupted: bool,
@@ -138,6 +141,8 @@ pub struct Found {
 pub enum ContainerChange {
     /// The container's health has changed.
     Health(Health),
+    /// The kernel has killed one of its processes, and the others run on.
+    Killed(MemoryKill),
     Exited(Exit),
 }
 
@@ -206,12 +211,13 @@ pub trait TaskRuntime: Send + Sync + 'static {
     /// Starts the container.
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError>;
 
-    /// Waits until a running container exits or its health differs from `known`. Dropping the
-    /// future is harmless.
+    /// Waits until a running container exits, its health differs from `known`, or it survives
+    /// another kill than `known_kill`. Dropping the future is harmless.
     async fn changed(
         &self,
         id: ContainerId,
         known: Health,
+        known_kill: Option<MemoryKill>,
     ) -> Result<ContainerChange, RuntimeError>;
 
     /// Waits until a container that has just started listens on some port or ends, for at most

@@ -19,6 +19,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_model::node::NodeDescription;
 use shoal_model::probe::{Check, Probe, ProbeKind};
+use shoal_model::rank::MemoryKill;
 use shoal_model::rpc::Method;
 use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, ManagerMessage, ManagerPeer, NodeMessage,
@@ -133,6 +134,7 @@ fn exit(exit_code: i32) -> Exit {
     Exit {
         exit_code,
         oom_killed: false,
+        memory_kill: None,
         interrupted: false,
         fenced: false,
         at: Timestamp::default(),
@@ -217,6 +219,7 @@ impl TaskRuntime for FakeRuntime {
         &self,
         id: ContainerId,
         known: Health,
+        _: Option<MemoryKill>,
     ) -> Result<ContainerChange, RuntimeError> {
         if known == Health::Starting {
             tokio::time::sleep(Duration::from_secs(30)).await;

@@ -156,6 +156,7 @@ pub(crate) async fn create_container(
     name: Option<String>,
     mut config: ContainerConfig,
 ) -> Result<ContainerId> {
+    config.is_build_step = true;
     if options.scope.is_some() {
         config.owner = Owner::StackBuild;
         if config.host.network_mode != NetworkMode::None && !has_network(engine)? {

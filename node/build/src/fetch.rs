@@ -300,6 +300,7 @@ async fn start_confined(mut command: Command) -> io::Result<(Child, mpsc::Sender
 /// Bounds git, and ends it with the daemon even if it has joined its [`Group`] too late.
 fn sandbox() -> Sandbox {
     Sandbox::new()
+        .chore()
         .limit(Resource::RLIMIT_DATA, GIT_MEMORY_BYTES_MAX)
         .limit(Resource::RLIMIT_FSIZE, LAYER_FILE_BYTES_MAX)
         .limit(Resource::RLIMIT_CORE, 0)

@@ -16,6 +16,7 @@ use shoal_image::Role;
 use shoal_image::machine_platform;
 use shoal_model::ContainerId;
 use shoal_model::error::chain;
+use shoal_model::rank::Shortage;
 
 /// The end of a failed command's output that its error repeats.
 const TAIL_BYTES_MAX: usize = 2048;
@@ -227,16 +228,28 @@ pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Res
         job.emit(stage.step, StepEvent::Output(chunk)).await?;
     }
     let code = job.unless_cancelled(end).await?.exit_code;
+    let info = engine.inspect(&name).await?;
+    let kill = info.state.memory_kill.map(|kill| kill_note(kill.shortage));
     if code != 0 {
-        let info = engine.inspect(&name).await?;
         let tail = String::from_utf8_lossy(&tail);
         let lines = tail.lines().skip(tail.lines().count().saturating_sub(TAIL_LINES_MAX));
         let command = info.config.cmd.as_deref().unwrap_or_default().join(" ");
-        return Err(BuildError::Command {
-            command,
-            code,
-            output: lines.flat_map(|line| ["\n  | ", line]).collect(),
-        });
+        let mut output: String = lines.flat_map(|line| ["\n  | ", line]).collect();
+        output.extend(kill.map(|note| format!("\n{note}")));
+        return Err(BuildError::Command { command, code, output });
     }
-    Ok(())
+    // A shell's `wait` hides the end of a worker, and half of a result must not be cached or run.
+    kill.map_or(Ok(()), |note| Err(invalid(note)))
+}
+
+fn kill_note(shortage: Shortage) -> String {
+    let way_out = match shortage {
+        Shortage::Limit | Shortage::Unknown => "raise `--memory`, or run fewer jobs at once",
+        Shortage::Server => {
+            "builds get only what the running containers leave, so run fewer jobs at once, give \
+             the server swap or more memory, or build on another machine"
+        }
+    };
+    let why = shortage.clause();
+    format!("a process of this step ran out of memory and was killed, because {why}: {way_out}")
 }

@@ -122,6 +122,9 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     roots::check_format(&config.options.engine.data_root)?;
     shoal_spawn::beat::start();
+    if let Err(err) = shoal_engine::oom_score::protect_daemon() {
+        tracing::debug!(%err, "failed to lower the daemon's OOM score");
+    }
     let runtime = shoal_spawn::runtime::multi_thread()
         .worker_threads(WORKER_THREADS)
         .thread_name("shoal")
@@ -303,8 +306,8 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     let settings = tokio::sync::watch::Sender::new(shown(options, id, node.hostname.clone()));
     let name = node.hostname.clone();
     let lifecycle = Lifecycle::open(node, Arc::new(machine));
-    let watches = (disk.clone(), MemoryWatch::new(options.min_free_memory_percent));
-    let status = Reporter::new(lifecycle.clone(), engine.clone(), watches, &name);
+    let memory = MemoryWatch::new(engine.node_group().clone(), options.min_free_memory_percent);
+    let status = Reporter::new(lifecycle.clone(), engine.clone(), (disk.clone(), memory), &name);
     let daemon =
         Daemon { lifecycle, engine, spread, this_node, events, disk, status, proxy, settings };
     Ok((Arc::new(daemon), tunnel_clients))

@@ -12,6 +12,7 @@ use shoal_manager::conditions::{Cure, cure, meaning, replicas};
 use shoal_model::access::{Access, Role};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
 use shoal_model::error::chain;
+use shoal_model::rank::{MemoryKill, Shortage};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeState, Timestamp};
 use shoal_rules::access::worded_for;
@@ -197,8 +198,10 @@ fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item
     let is_looping = state.status == ContainerStatus::Restarting
         && container.restart_count >= 3
         && state.exit_code != 0;
-    let was_killed =
-        state.oom_killed && state.finished_at.is_some_and(|at| now.since(at) < KILL_AGE_MAX);
+    let kill = state.memory_kill.or_else(|| {
+        let shortage = Shortage::by_limit(container.config.host.resources.memory_bytes);
+        Some(MemoryKill { at: state.finished_at.filter(|_| state.oom_killed)?, shortage })
+    });
     let sick = state.health.as_ref().filter(|health| {
         health.status == HealthStatus::Unhealthy && state.status == ContainerStatus::Running
     });
@@ -207,8 +210,10 @@ fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item
             let what = format!("keeps crashing, last with exit code {}", state.exit_code);
             new(Kind::CrashLoop, state.finished_at, &what, "logs --tail 50")
         }),
-        was_killed.then(|| {
-            new(Kind::OutOfMemory, state.finished_at, "was killed for lack of memory", "inspect")
+        kill.filter(|kill| now.since(kill.at) < KILL_AGE_MAX).map(|kill| {
+            let how = if state.status.is_running() { "has lost a process" } else { "was killed" };
+            let what = format!("{how} for lack of memory: {}", kill.shortage.clause());
+            new(Kind::OutOfMemory, Some(kill.at), &what, "inspect")
         }),
         sick.map(|health| {
             let since = health.log.iter().find(|it| it.exit_code != 0).map(|it| it.start);

@@ -50,14 +50,9 @@ impl Engine {
         let volume_dir = VolumeDir::open(options.data_root.join("volumes"))?;
         let volumes = volume_dir.load()?;
         let networks = Networks::open(&options)?;
-        let facts = host::facts()?;
-        // Containers that already run need the profile for their execs. A start waits for it, and
-        // reports a failure.
-        drop(shoal_spawn::spawn_blocking(|| {
-            if let Err(err) = crate::config::apparmor::load_default() {
-                tracing::error!(%err, "failed to load the default AppArmor profile");
-            }
-        }));
+        let node_group = shoal_runtime::NodeGroup::new(&options.cgroup_parent);
+        let facts = host::facts(node_group.memory().total_bytes)?;
+        load_apparmor_profile();
 
         let arbiters = Arbiters::start()
             .map_err(EngineError::disk("start threads for", "the engine's actors"))?;
@@ -88,6 +83,8 @@ impl Engine {
             overlay: Overlay::open(&options)?,
             directory: OnceLock::new(),
             removed_log_sink: OnceLock::new(),
+            node_group,
+            machine_kills: tokio::sync::watch::Sender::new(0),
             containers_dir,
             closing: options.closing.into(),
             base_layer: crate::images::base_layer::ensure(&options.data_root),
@@ -114,6 +111,7 @@ impl Engine {
     }
 
     async fn recover(&self) -> Result<()> {
+        shoal_spawn::spawn(crate::container::kills::watch_machine(Arc::downgrade(&self.env)));
         let mut found = recover::recover(&self.env).await?;
         // A container is younger than those it depends on, so they are waiting to start when it
         // looks at them.
@@ -189,4 +187,14 @@ async fn open_images(options: &EngineOptions) -> Result<ImageStore> {
         })
     })
     .await
+}
+
+/// Containers that already run need the profile for their execs. A start waits for it, and reports
+/// a failure.
+fn load_apparmor_profile() {
+    drop(shoal_spawn::spawn_blocking(|| {
+        if let Err(err) = crate::config::apparmor::load_default() {
+            tracing::error!(%err, "failed to load the default AppArmor profile");
+        }
+    }));
 }

@@ -2,9 +2,12 @@
 
 use crate::config::driver::Driver;
 use crate::config::network_request::NetworkRequest;
+use crate::config::owner::Owner;
 use crate::config::{ContainerConfig, ContainerPort, NetworkMode};
 use crate::event::Event;
 use serde::{Deserialize, Serialize};
+use shoal_model::host_path::is_of_system;
+use shoal_model::rank::{MemoryKill, Rank};
 use shoal_model::{ContainerId, Labels, Timestamp};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -121,6 +124,8 @@ pub struct ContainerState {
     pub uncontrollable: bool,
     /// The kernel killed it for memory in its last run.
     pub oom_killed: bool,
+    /// The last kill of any of its processes, in its present or last run.
+    pub memory_kill: Option<MemoryKill>,
     /// Whether the last run did not end by itself or on request: its lease ran out, the daemon
     /// ended it, or its shim or machine is gone.
     pub interrupted: bool,
@@ -189,6 +194,16 @@ pub struct MountPoint {
 }
 
 impl MountPoint {
+    /// Whether the container can keep data there.
+    pub fn holds_data(&self) -> bool {
+        self.writable
+            && match self.kind {
+                MountPointKind::Volume => !self.is_project_copy(),
+                MountPointKind::Bind => !is_of_system(&self.source),
+                MountPointKind::Tmpfs | MountPointKind::Image => false,
+            }
+    }
+
     /// Whether it is a volume with a copy of project files, which come from the image `image_id`.
     pub fn is_project_copy(&self) -> bool {
         self.kind == MountPointKind::Volume && !self.image_id.is_empty()
@@ -291,7 +306,22 @@ pub struct ContainerInfo {
     pub upper_dir: PathBuf,
 }
 
+/// It is derived and never stored, so the containers of older versions have one too.
+pub(crate) fn rank(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<Rank> {
+    match config.owner {
+        Owner::User => config.is_build_step.then_some(Rank::Chore),
+        Owner::Rehearsal | Owner::StackBuild => Some(Rank::Chore),
+        Owner::Task(_) if mounts.iter().any(MountPoint::holds_data) => Some(Rank::WithData),
+        Owner::Task(_) => Some(Rank::WithoutData),
+    }
+}
+
 impl ContainerInfo {
+    /// Its place in the order of who gives way. A plain container has none.
+    pub fn rank(&self) -> Option<Rank> {
+        rank(&self.config, &self.mounts)
+    }
+
     /// An event about it, of this moment.
     pub(crate) fn event(&self, action: &str) -> Event {
         crate::event::of_container(self.id, &self.name, &self.config, action)

@@ -89,7 +89,10 @@ pub use requests::{
     ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions, RemovedLog,
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
-pub use shoal_runtime::{Counters, EndWatch, SecretVariable, boot_name, fd_message, sandbox};
+pub use shoal_runtime::{
+    Counters, EndWatch, Memory, NodeGroup, SecretVariable, boot_name, fd_message, oom_score,
+    sandbox,
+};
 pub use volume::btrfs;
 pub use volume::gates::{Gate, VolumeRun};
 pub use volume::marks::Stamp;

@@ -58,10 +58,9 @@ pub(crate) fn set_apart(listeners: [TcpListener; 2]) -> io::Result<[TcpListener;
 /// Confines this process, whose working directory must be empty. It must be root, and have one
 /// thread.
 pub(crate) fn confine(listeners: [RawFd; 2]) -> io::Result<()> {
-    // The daemon's unit makes its children the last choice of the OOM killer, and a flood must not
-    // cost a database.
-    if let Err(err) = std::fs::write("/proc/self/oom_score_adj", "0") {
-        tracing::debug!(%err, "failed to reset the OOM score");
+    let score = shoal_runtime::oom_score::PROXY.to_string();
+    if let Err(err) = std::fs::write("/proc/self/oom_score_adj", score) {
+        tracing::debug!(%err, "failed to set the OOM score");
     }
     let mut sandbox =
         Sandbox::new().root_in_working_directory().capabilities(&[]).user(PROXY_USER_ID);

@@ -23,7 +23,8 @@ pub(crate) async fn read(engine: &EngineHandle) -> Result<Reading, RpcError> {
     let running = engine.list(ListFilter::default()).await.map_err(|err| failed(&err))?;
     let reads = stream::iter(running).map(|info| container(engine, info));
     let containers: Vec<_> = reads.buffered(READS_AT_ONCE_MAX).collect().await;
-    let mut node = shoal_history::usage::machine_reading().map_err(|err| failed(&err))?;
+    let mut node =
+        shoal_history::usage::machine_reading(engine.node_group()).map_err(|err| failed(&err))?;
     node.containers = containers.into_iter().flatten().collect();
     Ok(node)
 }

@@ -4,6 +4,7 @@
 //! mounted) and `shoal.json` holds the settings that OCI lacks. The shim adds `state.json` when the
 //! container exists, `exit.json` when it is over, and listens on `shim.sock`.
 
+use crate::cgroup::KillCounts;
 use crate::secret_env::SecretVariable;
 use oci_spec::runtime::{LinuxNamespace, LinuxNamespaceType, Spec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -167,6 +168,9 @@ struct ExitRecord {
     version: u32,
     #[serde(flatten)]
     exit: Exit,
+    /// It is not in [`Exit`], because the shim's protocol has frozen that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    kills: Option<KillCounts>,
 }
 
 /// Why a bundle can't be read or written.
@@ -288,6 +292,12 @@ impl Bundle {
         Ok(Some(record.exit))
     }
 
+    /// The counts of a container that has ended after a kill for memory. `None` if its shim is too
+    /// old to record them, or its disk was full.
+    pub fn read_kills(&self) -> Option<KillCounts> {
+        read_json::<ExitRecord>(&self.exit_path()).ok()?.kills
+    }
+
     /// Parses only the namespaces. The shim reports a configuration that can't be read.
     pub(crate) fn has_new_pid_namespace(&self) -> bool {
         #[derive(Deserialize)]
@@ -304,8 +314,12 @@ impl Bundle {
             .is_none_or(|config| config.linux.namespaces.iter().any(is_new))
     }
 
-    pub(crate) fn write_exit(&self, exit: Exit) -> Result<(), BundleError> {
-        let record = ExitRecord { version: RECORD_VERSION, exit };
+    pub(crate) fn write_exit(
+        &self,
+        exit: Exit,
+        kills: Option<KillCounts>,
+    ) -> Result<(), BundleError> {
+        let record = ExitRecord { version: RECORD_VERSION, exit, kills };
         write_json(&self.exit_path(), &record, Durability::Cached)
     }
 
@@ -398,7 +412,7 @@ mod tests {
         assert!(bundle.read_exit().unwrap().is_none());
         let exit =
             Exit { code: 137, signal: Some(9), oom_killed: true, fenced: false, at: Timestamp(5) };
-        bundle.write_exit(exit).unwrap();
+        bundle.write_exit(exit, None).unwrap();
         assert_eq!(bundle.read_exit().unwrap(), Some(exit));
         let spec = ShimSpec::new("abc", Rootfs::Directory);
         bundle.write(&Spec::default(), &spec).unwrap();

@@ -16,6 +16,7 @@
 //!   credentials, seccomp, and finally `exec`.
 //! * `proto` is the protocol between client and shim. `logs` has the writer and the reader of log
 //!   files.
+//! * [`oom_score`], [`Groups`] and [`NodeGroup`] tell the kernel who gives way on a full node.
 //! * [`sandbox`] confines the node's own helper processes, which are no containers.
 //!
 //! # What it never does
@@ -50,6 +51,7 @@ pub mod failure;
 pub mod fd_message;
 mod id_map;
 pub mod logs;
+pub mod oom_score;
 mod procfs;
 mod proto;
 pub mod sandbox;
@@ -61,7 +63,9 @@ pub mod stats;
 mod stream_fd;
 
 pub use bundle::{Bundle, BundleError, Exit, LogConfig, Rootfs, ShimSpec, StdioSpec};
-pub use cgroup::{Counters, read_counters};
+pub use cgroup::{
+    Counters, Groups, KillCounter, KillCounts, Memory, NodeGroup, kills_on_machine, read_counters,
+};
 pub use client::{
     AttachInput, AttachOptions, AttachOutput, AttachStreams, EndWatch, ExecExit, ExecHandle,
     ExecSpec, ExecStdio, Existing, Frozen, IdleShim, RunningBundle, ShimError, ShimHandle,

@@ -94,7 +94,8 @@ pub fn write<'a>(
 ) -> BoxFuture<'a, Result<MadeBackup>> {
     Box::pin(async move {
         let Order { cluster, policy, node_id, .. } = order;
-        let restic = Restic::new(&policy.repository.location, credentials)?.on_node(node_id);
+        let restic = Restic::new(&policy.repository.location, credentials)?
+            .on_node(node_id, engine.node_group());
         restic.keep_out_of(&engine.options().data_root).await?;
         let is_there = restic.exists().await?;
         // Any manager may have been the leader at the last backup.

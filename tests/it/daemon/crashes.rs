@@ -114,10 +114,12 @@ pub(crate) fn cgroups(parent: &str) -> BTreeSet<String> {
     let hierarchies = names(root).into_iter().map(|name| root.join(name));
     let mut found = BTreeSet::new();
     for hierarchy in hierarchies.chain([root.to_owned()]) {
-        let dir = hierarchy.join(parent);
-        let below = names(&dir).into_iter();
-        found.extend(below.filter(|name| dir.join(name).is_dir()));
+        for dir in [hierarchy.join(parent), hierarchy.join(parent).join("builds")] {
+            let below = names(&dir).into_iter();
+            found.extend(below.filter(|name| dir.join(name).is_dir()));
+        }
     }
+    found.retain(|name| name != "builds" && name != "chores");
     found
 }
 

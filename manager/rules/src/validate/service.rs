@@ -200,7 +200,7 @@ fn resources(wanted: &ResourceRequirements) -> Result<(), Invalid> {
         format!("{percent}: must be between 0 and 100")
     })?;
     ensure(wanted.pids_limit >= 0, "TaskTemplate.Resources.Limits.Pids", || {
-        format!("{}: use a positive number, or 0 for no limit", wanted.pids_limit)
+        format!("{}: use a positive number, or 0 for the default", wanted.pids_limit)
     })
 }
 

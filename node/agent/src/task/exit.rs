@@ -79,6 +79,8 @@ impl Driver {
         if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
             return;
         }
+        self.last_kill = exit.memory_kill.or(self.last_kill);
+        self.status.memory_kill = self.last_kill;
         let reason = describe(exit);
         if !end.success {
             self.status.err.clone_from(&reason);

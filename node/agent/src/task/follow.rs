@@ -8,8 +8,11 @@ use shoal_model::lifecycle::StartGrace;
 use shoal_model::{ContainerId, Task, TaskSpec, TaskState, TaskStatus};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
+
+/// The least time between two reports of kills that a task has survived.
+const KILL_REPORT_PAUSE_MIN: Duration = Duration::from_secs(10);
 
 impl Driver {
     pub(super) fn hold_running(
@@ -107,9 +110,13 @@ impl Driver {
         if let Some(reason) = dead {
             return self.give_up(task, id, reason).await;
         }
-        let known = running.health;
+        let (known, kill) = (running.health, self.last_kill);
         let change = tokio::select! {
-            change = shared.leased(task, id, shared.runtime.changed(id, known)) => change?,
+            change = shared.leased(task, id, shared.runtime.changed(id, known, kill)) => change?,
+            () = sleep_until(self.next_kill_report), if kill != self.status.memory_kill => {
+                self.report_kill(task);
+                return Ok(true);
+            }
             () = probes.changed() => ContainerChange::Health(known),
             () = sleep(grace_left), if is_spared => return Ok(true),
             () = sleep(next_search.unwrap_or_default()), if next_search.is_some() => {
@@ -120,6 +127,7 @@ impl Driver {
         };
         match change {
             ContainerChange::Exited(exit) => self.ended(task, exit),
+            ContainerChange::Killed(kill) => self.last_kill = Some(kill),
             ContainerChange::Health(health) => {
                 running.health = health;
                 let was_ready = self.status.ready;
@@ -146,6 +154,14 @@ impl Driver {
             }
         }
         Ok(true)
+    }
+
+    /// Each new status makes an update watch the task anew, so the pause outlasts that window.
+    fn report_kill(&mut self, task: &Task) {
+        let window = Duration::from_nanos(task.monitor_ns.unwrap_or(0));
+        self.next_kill_report = Instant::now() + KILL_REPORT_PAUSE_MIN + window * 2;
+        self.status.memory_kill = self.last_kill;
+        self.publish();
     }
 
     /// Stops the running container, which then counts as failed.

@@ -19,6 +19,7 @@ use crate::runtime::{
 use crate::step::{self, Action, Phase, Situation, Wanted};
 use shoal_backoff::Backoff;
 use shoal_model::cluster::Redacted;
+use shoal_model::rank::MemoryKill;
 use shoal_model::secret::TaskFiles;
 use shoal_model::spec::{OnPartition, RestartCondition};
 use shoal_model::task::EXITS_KEPT_MAX;
@@ -99,11 +100,12 @@ impl Shared {
             self.runtime.stop(id).await?;
             // `changed` also returns when the health differs from `known`, so keep asking until the
             // container exits.
-            let mut known = Health::Unchecked;
+            let (mut known, mut known_kill) = (Health::Unchecked, None);
             loop {
-                match self.runtime.changed(id, known).await? {
+                match self.runtime.changed(id, known, known_kill).await? {
                     ContainerChange::Exited(exit) => return Ok(exit),
                     ContainerChange::Health(health) => known = health,
+                    ContainerChange::Killed(kill) => known_kill = Some(kill),
                 }
             }
         };
@@ -148,6 +150,9 @@ pub(crate) struct Driver {
     /// The task's earlier containers, oldest first, which are kept for their logs. There are at
     /// most `EXITS_KEPT_MAX`.
     previous: VecDeque<ContainerId>,
+    /// The last kill for memory, which gets into the status at `next_kill_report`.
+    last_kill: Option<MemoryKill>,
+    next_kill_report: Instant,
     /// Containers made so far.
     made: u32,
     history: History,
@@ -179,6 +184,8 @@ impl Driver {
             is_past_window: status.restarts > 0 || status.has_flapped(),
             unready: was_unready.then(String::new),
             served_since: served_since(&status, shared.clock.now()),
+            last_kill: status.memory_kill,
+            next_kill_report: Instant::now(),
             shared,
             id,
             assignment,

@@ -138,8 +138,15 @@ impl Driver {
         self.held = Some(Held { id, state: HeldState::Running { running, since } });
         let at = self.shared.clock.now();
         // The lease may have run out during the start.
-        let exit =
-            Exit { exit_code, oom_killed: false, interrupted: true, fenced: false, at, reason };
+        let exit = Exit {
+            exit_code,
+            oom_killed: false,
+            memory_kill: None,
+            interrupted: true,
+            fenced: false,
+            at,
+            reason,
+        };
         self.ended(task, exit);
     }
 }

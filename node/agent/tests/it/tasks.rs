@@ -32,10 +32,14 @@ async fn launch(runtime: &EngineRuntime, task: &Task, deadline: Option<u64>) -> 
 }
 
 async fn exited(runtime: &EngineRuntime, id: ContainerId, known: Health) -> Exit {
-    let change = tokio::time::timeout(WAIT_MAX, runtime.changed(id, known)).await;
-    match change.expect("the container ends").unwrap() {
-        ContainerChange::Exited(exit) => exit,
-        other => panic!("{other:?}"),
+    let mut kill = None;
+    loop {
+        let change = tokio::time::timeout(WAIT_MAX, runtime.changed(id, known, kill)).await;
+        match change.expect("the container ends").unwrap() {
+            ContainerChange::Exited(exit) => return exit,
+            ContainerChange::Killed(new) => kill = Some(new),
+            other => panic!("{other:?}"),
+        }
     }
 }
 
@@ -96,14 +100,14 @@ fn health() {
                 _ if known == Health::Healthy => std::fs::remove_file(&file).unwrap(),
                 _ => {}
             }
-            let change = tokio::time::timeout(WAIT_MAX, runtime.changed(id, known)).await;
+            let change = tokio::time::timeout(WAIT_MAX, runtime.changed(id, known, None)).await;
             let change = change.expect("its health changes").unwrap();
             assert_eq!(change, ContainerChange::Health(expected));
             known = expected;
         }
         runtime.remove(id).await.unwrap();
         assert!(matches!(
-            runtime.changed(id, known).await.unwrap(),
+            runtime.changed(id, known, None).await.unwrap(),
             ContainerChange::Exited(Exit { exit_code: 137, .. })
         ));
         engine.shutdown().await;

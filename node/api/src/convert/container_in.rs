@@ -59,6 +59,7 @@ pub(crate) fn container_config(
         secret_env: Vec::new(),
         ends_with_client: false,
         runs_once: false,
+        is_build_step: false,
     };
     if config.image.is_empty() {
         let reason = "config cannot be empty in order to create a container: no image specified";

@@ -433,6 +433,7 @@ pub(super) fn container() -> ContainerInfo {
             error: String::new(),
             uncontrollable: false,
             oom_killed: false,
+            memory_kill: None,
             interrupted: false,
             fenced: false,
             started_at: Some(Timestamp(2_000_000_000)),

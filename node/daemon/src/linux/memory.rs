@@ -1,6 +1,7 @@
 //! Watches whether the machine is nearly out of memory. It only tells: nothing is moved or stopped
 //! for that.
 
+use shoal_engine::{Memory, NodeGroup};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -10,13 +11,14 @@ const LOW_READINGS: u8 = 3;
 /// The memory of the machine. Clones share what was last seen.
 #[derive(Clone)]
 pub(crate) struct MemoryWatch {
+    node: NodeGroup,
     min_free_percent: u8,
     low_readings: Arc<AtomicU8>,
 }
 
 impl MemoryWatch {
-    pub(crate) fn new(min_free_percent: u8) -> Self {
-        Self { min_free_percent, low_readings: Arc::default() }
+    pub(crate) fn new(node: NodeGroup, min_free_percent: u8) -> Self {
+        Self { node, min_free_percent, low_readings: Arc::default() }
     }
 
     pub(crate) fn is_short(&self) -> bool {
@@ -25,19 +27,14 @@ impl MemoryWatch {
 
     /// Takes a reading, and returns whether memory is short now.
     pub(crate) fn look(&self) -> bool {
-        self.take(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default())
+        self.take(self.node.memory())
     }
 
     /// A shortage ends only when twice the minimum is available, so that a machine near the limit
     /// does not flap.
-    fn take(&self, meminfo: &str) -> bool {
-        let kib = |name| {
-            let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
-            line.split_whitespace().next()?.parse::<u64>().ok()
-        };
+    fn take(&self, memory: Memory) -> bool {
         let percent = u64::from(self.min_free_percent) * if self.is_short() { 2 } else { 1 };
-        let amounts = kib("MemAvailable:").zip(kib("MemTotal:"));
-        let is_low = amounts.is_some_and(|(available, total)| available < total / 100 * percent);
+        let is_low = memory.available_bytes < memory.total_bytes / 100 * percent;
         let before = self.low_readings.load(Ordering::Relaxed);
         self.low_readings
             .store(if is_low { before.saturating_add(1) } else { 0 }, Ordering::Relaxed);
@@ -51,13 +48,12 @@ mod tests {
 
     #[test]
     fn a_shortage_begins_with_three_low_readings_and_ends_at_twice_the_minimum() {
-        let watch = MemoryWatch::new(5);
-        let off = MemoryWatch::new(0);
+        let watch = MemoryWatch::new(NodeGroup::new("/"), 5);
+        let off = MemoryWatch::new(NodeGroup::new("/"), 0);
         let readings = [49, 49, 50, 49, 49, 49, 99, 100, 50].map(|available| {
-            let meminfo =
-                format!("MemTotal:   1000 kB\nMemFree: 1 kB\nMemAvailable:  {available} kB\n");
-            assert!(!off.take(&meminfo));
-            u8::from(watch.take(&meminfo))
+            let memory = Memory { total_bytes: 1_000, available_bytes: available };
+            assert!(!off.take(memory));
+            u8::from(watch.take(memory))
         });
         assert_eq!(readings, [0, 0, 0, 0, 0, 1, 1, 0, 0]);
     }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use shoal_agent::runtime::{ContainerChange, Found, Health, Running};
 use shoal_agent::{AgentHandle, NetworkSink, RuntimeError, TaskRuntime};
 use shoal_model::cluster::Redacted;
+use shoal_model::rank::MemoryKill;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{ContainerId, NodeDescription, Resources, Task};
 use shoal_raft::{Disk, DiskFile, RealDisk};
@@ -143,7 +144,12 @@ impl TaskRuntime for NoContainers {
         refused()
     }
 
-    async fn changed(&self, _: ContainerId, _: Health) -> Result<ContainerChange, RuntimeError> {
+    async fn changed(
+        &self,
+        _: ContainerId,
+        _: Health,
+        _: Option<MemoryKill>,
+    ) -> Result<ContainerChange, RuntimeError> {
         refused()
     }
 

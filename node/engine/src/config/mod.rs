@@ -493,6 +493,9 @@ pub struct ContainerConfig {
     /// Killed at a deadline that must be renewed; for tasks with `--on-partition stop`.
     pub fencing: Option<Fencing>,
     pub owner: Owner,
+    /// It runs a step of anybody's build. No request of the API can set this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_build_step: bool,
     /// The agent gives its name and its volumes to a new container when it ends, so it must never
     /// run again. No request of the API can set this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -5,12 +5,13 @@ use super::env::Env;
 use super::exec_table::Execs;
 use super::health::{self, GetProbeSite, ProbeDone, ProbeSite};
 use super::kept_exec::ExecDir;
+use super::kills::{KillWatch, Killed};
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::restart::{self, RestartDelay};
 use super::start::{self, Ended, Started};
 use super::state::{Run, State, StopRequest};
 use super::streams::PendingAttach;
-use super::{connect, logs, removal};
+use super::{connect, logs, ranking, removal};
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY};
 use crate::config::RestartPolicy;
 use crate::disk::{Durability, blocking};
@@ -23,13 +24,17 @@ use actix::{
 };
 use futures_util::FutureExt as _;
 use shoal_image::ImageLease;
-use shoal_runtime::{ShimError, ShimHandle};
+use shoal_model::Timestamp;
+use shoal_model::rank::{MemoryKill, Shortage};
+use shoal_runtime::{Bundle, KillCounts, ShimError, ShimHandle};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// Exit code of a container whose shim has vanished.
 const EXIT_LOST: i32 = 255;
+
+const EXIT_KILLED: i32 = 128 + libc::SIGKILL;
 
 const WAIT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -229,6 +234,10 @@ impl ContainerActor {
                 Ok(Ok(exit)) => Ended {
                     code: exit.code,
                     oom_killed: exit.oom_killed,
+                    kills: exit
+                        .oom_killed
+                        .then(|| Bundle::new(actor.dir.bundle()).read_kills())
+                        .flatten(),
                     fenced: exit.fenced,
                     lost: false,
                     at: exit.at,
@@ -241,6 +250,46 @@ impl ContainerActor {
         if self.health.is_some() {
             self.start_prober(ctx);
         }
+        self.watch_memory(ctx);
+    }
+
+    fn watch_memory(&mut self, ctx: &Context<Self>) {
+        let Some(run) = self.state.run_mut() else {
+            return;
+        };
+        let kills = KillWatch {
+            dir: self.dir.clone(),
+            run: run.number,
+            known: self.stored.kill_counts(),
+            machine: self.env.machine_kills.subscribe(),
+            actor: ctx.address().recipient(),
+        };
+        let node = self.env.node_group.clone();
+        let record = Arc::clone(&self.record);
+        let is_adopted = run.adopted;
+        let task = shoal_spawn::spawn_on(&self.env.runtime, async move {
+            if is_adopted {
+                ranking::apply(&node, &record, &kills.dir).await;
+                ranking::score_adopted(&record, &kills.dir).await;
+            }
+            let is_build = ranking::is_among_builds(&record.config);
+            tokio::select! {
+                _ = kills.follow() => {}
+                () = ranking::keep_builds_bounded(&node), if is_build => {}
+            }
+        });
+        run.memory_watch = Some(task.abort_handle());
+    }
+
+    /// Records a kill, and returns its event. `None` if the counts show no new one.
+    fn note_kill(&mut self, counts: Option<KillCounts>, at: Timestamp) -> Option<Event> {
+        let known = self.stored.kill_counts();
+        let shortage = match counts {
+            Some(counts) => counts.shortage_since(known)?,
+            None => Shortage::by_limit(self.record.config.host.resources.memory_bytes),
+        };
+        self.stored.last_kill = Some((MemoryKill { at, shortage }, counts.unwrap_or(known)));
+        Some(self.event("oom").with(Shortage::ATTRIBUTE, shortage.as_str()))
     }
 
     fn lost(&self, err: &ShimError) -> Ended {
@@ -248,6 +297,7 @@ impl ContainerActor {
         Ended {
             code: EXIT_LOST,
             oom_killed: false,
+            kills: None,
             fenced: false,
             lost: true,
             at: crate::clock::now(),
@@ -278,9 +328,7 @@ impl ContainerActor {
         let Some(run) = self.state.end_run() else {
             return;
         };
-        if let Some(prober) = run.prober {
-            prober.abort();
-        }
+        run.prober.iter().chain(&run.memory_watch).for_each(tokio::task::AbortHandle::abort);
         self.ended.send_replace(true);
         self.execs.forget_unstarted();
         let lease = std::mem::take(&mut self.stored.lease);
@@ -309,10 +357,10 @@ impl ContainerActor {
         let env = Arc::clone(&self.env);
         let id = self.record.id;
         let dir = self.dir.clone();
+        let events = self.end_events(&ended);
         let state = self.state_record();
         let stays = run.stop == StopRequest::Restart || again;
         let auto_remove = self.record.config.host.auto_remove && !stays;
-        let events = self.end_events(&ended);
         let record = Arc::clone(&self.record);
         let has_finished = !was_stopped && (ended.code == 0 || record.config.fencing.is_some());
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
@@ -364,10 +412,13 @@ impl ContainerActor {
         }));
     }
 
-    fn end_events(&self, ended: &Ended) -> Vec<Event> {
+    fn end_events(&mut self, ended: &Ended) -> Vec<Event> {
         let mut events = Vec::new();
-        if ended.oom_killed {
-            events.push(self.event("oom"));
+        // Without counts, the flag may be about a child whose kill has been reported already.
+        let may_be_new =
+            ended.kills.is_some() || ended.code == EXIT_KILLED || self.stored.last_kill.is_none();
+        if ended.oom_killed && may_be_new {
+            events.extend(self.note_kill(ended.kills, ended.at));
         }
         let ran = self.stored.started_at.map_or_else(Default::default, |at| ended.at.since(at));
         events.push(
@@ -532,6 +583,20 @@ impl Actor for ContainerActor {
     }
 }
 
+impl Handler<Killed> for ContainerActor {
+    type Result = ();
+
+    fn handle(&mut self, message: Killed, ctx: &mut Self::Context) {
+        if self.state.run().is_some_and(|run| run.number == message.run)
+            && let Some(event) = self.note_kill(Some(message.counts), crate::clock::now())
+        {
+            self.publish_with(vec![event], ctx);
+            // If this fails, the next daemon only reports the kill once more.
+            ctx.wait(self.save(Durability::Cached).into_actor(self).map(|_, _, _| ()));
+        }
+    }
+}
+
 impl Handler<ProbeDone> for ContainerActor {
     type Result = Option<HealthStatus>;
 
@@ -611,6 +676,7 @@ fn describe(
             uncontrollable: fault.is_some(),
             error: fault.unwrap_or_else(|| stored.error.clone()),
             oom_killed: stored.oom_killed,
+            memory_kill: stored.last_kill.map(|(kill, _)| kill),
             interrupted: stored.interrupted,
             fenced: stored.fenced,
             started_at: stored.started_at,

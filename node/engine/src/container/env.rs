@@ -48,6 +48,9 @@ pub(crate) struct Env {
     /// copy is removed.
     pub(crate) project_copies: tokio::sync::RwLock<()>,
     pub(crate) policy: tokio::sync::watch::Sender<Arc<Policy>>,
+    pub(crate) node_group: shoal_runtime::NodeGroup,
+    /// How many processes the kernel has killed for lack of memory, on the whole machine.
+    pub(crate) machine_kills: tokio::sync::watch::Sender<u64>,
     pub(crate) containers_dir: PathBuf,
     /// The daemon is stopping all containers: none may start.
     pub(crate) closing: std::sync::atomic::AtomicBool,

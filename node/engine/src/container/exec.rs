@@ -110,8 +110,12 @@ impl Handler<By<StartExec>> for ContainerActor {
             ..(*record).clone()
         };
         let address = ctx.address();
+        let is_adopted = self.state.run().is_some_and(|run| run.adopted);
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             let started = begin(&env, &record, &dir, &config, shim, detach).await;
+            if is_adopted {
+                super::ranking::score_adopted(&record, &dir).await;
+            }
             match started {
                 Ok(handle) => Ok(follow(&env, address, id, &config, handle, detach).await?),
                 Err(err) => {

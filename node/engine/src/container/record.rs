@@ -8,7 +8,9 @@ use crate::event::Event;
 use crate::info::{MountPoint, MountPointKind};
 use crate::network::Lease;
 use serde::{Deserialize, Serialize};
+use shoal_model::rank::{MemoryKill, Rank};
 use shoal_model::{ContainerId, Timestamp};
+use shoal_runtime::KillCounts;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -49,6 +51,10 @@ impl ContainerRecord {
     /// The settings that an exec or a probe inherits.
     pub(crate) fn config_with_hostname(&self) -> ContainerConfig {
         ContainerConfig { hostname: self.hostname(), ..(*self.config).clone() }
+    }
+
+    pub(crate) fn rank(&self) -> Option<Rank> {
+        crate::info::rank(&self.config, &self.mounts)
     }
 
     pub(crate) fn restart_policy(&self) -> RestartPolicy {
@@ -95,6 +101,9 @@ pub(crate) struct StateRecord {
     pub(crate) exit_code: i32,
     pub(crate) error: String,
     pub(crate) oom_killed: bool,
+    /// The run's last kill for memory, and its counts at that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) last_kill: Option<(MemoryKill, KillCounts)>,
     pub(crate) interrupted: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fenced: bool,
@@ -113,6 +122,11 @@ pub(crate) struct StateRecord {
 }
 
 impl StateRecord {
+    /// The counts up to which the run's kills have been reported.
+    pub(crate) fn kill_counts(&self) -> KillCounts {
+        self.last_kill.map(|(_, counts)| counts).unwrap_or_default()
+    }
+
     /// Whether a daemon ended the run. An adopted one may have been over before, which only the
     /// wall clock can tell.
     pub(crate) fn was_halted(&self, is_adopted: bool, ended_at: Timestamp) -> bool {

@@ -3,6 +3,7 @@
 use super::connect::{self, make_network, wiring};
 use super::env::Env;
 use super::first_process::FirstProcess;
+use super::ranking;
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::streams::PendingAttach;
 use crate::config::apparmor::{self, DEFAULT_PROFILE};
@@ -20,7 +21,8 @@ use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
 use shoal_model::{ContainerId, Timestamp};
 use shoal_runtime::{
-    Bundle, IdMap, IdleShim, Rootfs, ShimHandle, ShimSpec, SpawnOptions, StartError, StdioSpec,
+    Bundle, IdMap, IdleShim, KillCounts, NodeGroup, Rootfs, ShimHandle, ShimSpec, SpawnOptions,
+    StartError, StdioSpec,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -125,7 +127,14 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
             connect::apply(env, record, &nothing, &mut made.lease).await
         }
     };
-    let (spawned, connected) = tokio::join!(idle.create(), connecting);
+    let creating = async {
+        let spawned = idle.create().await;
+        if spawned.is_ok() {
+            ranking::apply(&env.node_group, record, dir).await;
+        }
+        spawned
+    };
+    let (spawned, connected) = tokio::join!(creating, connecting);
     made.shim = spawned.as_ref().ok().cloned();
     connected?;
     let shim = spawned.map_err(|err| start_error(&StartError::from(err)))?;
@@ -139,6 +148,7 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     state.lease = made.lease.clone();
     state.error = String::new();
     state.oom_killed = false;
+    state.last_kill = None;
     state.interrupted = false;
     state.fenced = false;
     state.halted_at = None;
@@ -344,6 +354,10 @@ fn spec(
     let names = &prepared.names;
     let policy = env.policy();
     let host = &record.config.host;
+    let mut parent = env.options.cgroup_parent.clone();
+    if ranking::is_among_builds(&record.config) {
+        parent = format!("{parent}/{}", NodeGroup::BUILDS);
+    }
     oci::build(&oci::Inputs {
         config: &policy.complete(&lease.with_link_environment(&record.config)),
         devices: crate::oci::cdi::edits(&host.device_requests, &policy.cdi_spec_dirs())?,
@@ -357,7 +371,8 @@ fn spec(
             (names.hosts(), "/etc/hosts"),
         ],
         rootfs: dir.rootfs(),
-        cgroup: policy.prepare_cgroup(&env.options.cgroup_parent, host, record.id)?,
+        cgroup: policy.prepare_cgroup(&parent, host, record.id)?,
+        oom_score: ranking::score(record),
         network,
         joined,
     })
@@ -416,6 +431,8 @@ async fn write_bundle(
 pub(crate) struct Ended {
     pub(crate) code: i32,
     pub(crate) oom_killed: bool,
+    /// See [`Bundle::read_kills`].
+    pub(crate) kills: Option<KillCounts>,
     pub(crate) fenced: bool,
     /// Whether the shim has vanished, so that the code is made up.
     pub(crate) lost: bool,

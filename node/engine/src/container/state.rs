@@ -43,6 +43,8 @@ pub(super) struct Run {
     pub(super) stop: StopRequest,
     /// The task that runs the health check.
     pub(super) prober: Option<tokio::task::AbortHandle>,
+    /// The task that looks after the run's memory.
+    pub(super) memory_watch: Option<tokio::task::AbortHandle>,
     /// Kept from the first probe on, so that the container can't stop its probes by spoiling its
     /// `/etc/passwd`.
     pub(super) probe_site: Option<ProbeSite>,
@@ -62,7 +64,15 @@ pub(super) enum StopRequest {
 
 impl Run {
     pub(super) fn new(shim: ShimHandle, number: u64, adopted: bool) -> Self {
-        Self { shim, number, adopted, stop: StopRequest::None, prober: None, probe_site: None }
+        Self {
+            shim,
+            number,
+            adopted,
+            stop: StopRequest::None,
+            prober: None,
+            memory_watch: None,
+            probe_site: None,
+        }
     }
 }
 

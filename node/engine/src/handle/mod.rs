@@ -42,6 +42,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
 use shoal_model::ContainerId;
 use shoal_model::Opaque;
+use shoal_model::rank::MemoryKill;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -316,6 +317,27 @@ impl EngineHandle {
             let error = if removed { String::new() } else { last.info.state.error.clone() };
             WaitResult { exit_code: last.last_exit_code, error }
         })
+    }
+
+    /// Waits until a container that still runs has another last kill than `known`. If the container
+    /// ends or is gone, this waits for ever.
+    pub async fn survived_kill(&self, name: &str, known: Option<MemoryKill>) -> MemoryKill {
+        let news = |now: &Snapshot| {
+            let state = &now.info.state;
+            state.memory_kill.filter(|kill| state.status.is_running() && Some(*kill) != known)
+        };
+        if let Ok(Entry { mut snapshots, .. }) = self.entry(name).await {
+            let found = snapshots.wait_for(|now| news(now).is_some()).await.map(|now| news(&now));
+            if let Ok(Some(kill)) = found {
+                return kill;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// The parent of this engine's containers, which knows how large the node is.
+    pub fn node_group(&self) -> &shoal_runtime::NodeGroup {
+        &self.engine.env.node_group
     }
 
     /// Removes a container.

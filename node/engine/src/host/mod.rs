@@ -23,7 +23,7 @@ pub(crate) struct HostFacts {
 }
 
 /// Reads the facts about this machine.
-pub(crate) fn facts() -> Result<HostFacts> {
+pub(crate) fn facts(memory_bytes: u64) -> Result<HostFacts> {
     let names = nix::sys::utsname::uname()
         .map_err(|errno| EngineError::disk("read", "/proc/sys/kernel")(errno.into()))?;
     let text = |part: &std::ffi::OsStr| part.to_string_lossy().into_owned();
@@ -42,7 +42,7 @@ pub(crate) fn facts() -> Result<HostFacts> {
         architecture: text(names.machine()),
         hostname: text(names.nodename()),
         cpus: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
-        memory_bytes: memory_bytes(),
+        memory_bytes,
         cgroup_version: if crate::limits::has_cgroup_v2() { 2 } else { 1 },
     })
 }
@@ -50,16 +50,6 @@ pub(crate) fn facts() -> Result<HostFacts> {
 fn read(path: &str) -> String {
     // A fact that the machine does not report is empty.
     fs::read_to_string(path).unwrap_or_default()
-}
-
-/// Bytes of memory of the machine.
-pub(crate) fn memory_bytes() -> u64 {
-    read("/proc/meminfo")
-        .lines()
-        .find_map(|line| {
-            line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()
-        })
-        .map_or(0, |kib| kib * 1024)
 }
 
 /// Whether packets are forwarded.

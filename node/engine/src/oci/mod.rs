@@ -45,6 +45,8 @@ pub(crate) struct Inputs<'a> {
     pub(crate) etc_files: Vec<(PathBuf, &'static str)>,
     pub(crate) rootfs: PathBuf,
     pub(crate) cgroup: PathBuf,
+    /// The shim also gives it to execs and health checks.
+    pub(crate) oom_score: i32,
     pub(crate) network: NetworkNamespace,
     pub(crate) joined: Joined,
     pub(crate) devices: Edits,
@@ -168,7 +170,7 @@ fn process(
         .set_user(user(inputs.identity))
         .set_capabilities(Some(process_sets(inputs.identity, capabilities)))
         .set_rlimits(rlimits(config)?)
-        .set_oom_score_adj(Some(config.host.oom_score_adj));
+        .set_oom_score_adj(Some(inputs.oom_score));
     if let Some(size) = config.host.console_size.filter(|_| config.tty) {
         let console = BoxBuilder::default().width(size.width).height(size.height).build();
         // Both fields are set: it can't fail.

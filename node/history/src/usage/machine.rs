@@ -1,6 +1,6 @@
 //! The counters of the whole machine. Everything here blocks.
 
-use shoal_engine::Counters;
+use shoal_engine::{Counters, Memory, NodeGroup};
 use shoal_wire::v1::usage::Reading;
 use std::path::Path;
 use std::{fs, io};
@@ -13,13 +13,13 @@ const TICK_NS: u64 = 10_000_000;
 ///
 /// # Errors
 /// When `/proc` can't be read.
-pub fn machine_reading() -> io::Result<Reading> {
-    Ok(reading(&fs::read_to_string("/proc/stat")?, &fs::read_to_string("/proc/meminfo")?))
+pub fn machine_reading(node: &NodeGroup) -> io::Result<Reading> {
+    Ok(reading(&fs::read_to_string("/proc/stat")?, node.memory()))
 }
 
 /// Reads the machine's counters. One that the kernel does not provide is zero.
-pub(super) fn counters() -> Counters {
-    let reading = machine_reading().unwrap_or_default();
+pub(super) fn counters(node: &NodeGroup) -> Counters {
+    let reading = machine_reading(node).unwrap_or_default();
     let pages = fs::read_to_string("/proc/vmstat").unwrap_or_default();
     let links = shoal_engine::interfaces(std::process::id());
     let cards = || links.iter().filter(|(name, _)| is_card(name)).map(|(_, link)| link);
@@ -52,19 +52,17 @@ pub fn disk_space(path: &Path) -> io::Result<[u64; 2]> {
     Ok(blocks.map(|count| count.saturating_mul(disk.fragment_size())))
 }
 
-fn reading(stat: &str, meminfo: &str) -> Reading {
+fn reading(stat: &str, memory: Memory) -> Reading {
     // The guest times, which follow these fields, are already included in the user times.
     let ticks @ [_user, _nice, _system, idle, iowait, _irq, _softirq, _steal] =
         numbers(stat, "cpu ");
     let ticks: u64 = ticks.iter().sum();
-    let [total_kib] = numbers(meminfo, "MemTotal:");
-    let [free_kib] = numbers(meminfo, "MemAvailable:");
     Reading {
         cpus: stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count() as u64,
         cpu_busy_ticks: ticks - idle - iowait,
         cpu_total_ticks: ticks,
-        memory_bytes: total_kib.saturating_sub(free_kib) << 10,
-        memory_total_bytes: total_kib << 10,
+        memory_bytes: memory.total_bytes.saturating_sub(memory.available_bytes),
+        memory_total_bytes: memory.total_bytes,
         containers: Vec::new(),
     }
 }

@@ -55,7 +55,7 @@ impl Recorder {
     /// Takes a sample every `period`, which is from one second to [`PERIOD_MAX`], until the future
     /// is dropped.
     pub fn run(&self, engine: EngineHandle, period: Duration) -> BoxFuture<'static, ()> {
-        let sampler = Sampler::new(engine.options().data_root.clone());
+        let sampler = Sampler::new(engine.options().data_root.clone(), engine.node_group().clone());
         let writer = Writer::new(self.dir.clone());
         let latest = self.latest.clone();
         Box::pin(async move {

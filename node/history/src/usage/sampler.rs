@@ -3,7 +3,7 @@
 
 use super::machine;
 use super::sample::{Sample, Subject, Values};
-use shoal_engine::{ContainerInfo, Counters, Meter};
+use shoal_engine::{ContainerInfo, Counters, Meter, NodeGroup};
 use shoal_model::error::printable;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::{ContainerId, Timestamp};
@@ -18,6 +18,7 @@ pub(super) const NAME_CHARS_MAX: usize = 255;
 /// Remembers the counters of the last round.
 pub(super) struct Sampler {
     data_root: PathBuf,
+    node: NodeGroup,
     last: Option<Round>,
     /// The key holds the start, because each run has counters of its own.
     runs: BTreeMap<(ContainerId, Option<Timestamp>), Run>,
@@ -37,15 +38,15 @@ struct Run {
 }
 
 impl Sampler {
-    pub(super) const fn new(data_root: PathBuf) -> Self {
-        Self { data_root, last: None, runs: BTreeMap::new() }
+    pub(super) const fn new(data_root: PathBuf, node: NodeGroup) -> Self {
+        Self { data_root, node, last: None, runs: BTreeMap::new() }
     }
 
     /// The usage since the last call, or `None` at the first. This call blocks.
     pub(super) fn sample(&mut self, running: &[Arc<ContainerInfo>], at_s: u64) -> Option<Sample> {
         let instant = Instant::now();
         let time = SystemTime::now().into();
-        let now = Round { instant, time, machine: machine::counters() };
+        let now = Round { instant, time, machine: machine::counters(&self.node) };
         let last = self.last.replace(now);
         let elapsed = last.map_or(Duration::ZERO, |last| instant - last.instant);
         let mut known = std::mem::take(&mut self.runs);

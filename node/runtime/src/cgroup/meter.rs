@@ -45,13 +45,7 @@ pub fn read_counters(dirs: &[PathBuf]) -> Option<Counters> {
     };
     let stat = read_text(&memory.join("memory.stat"));
     let used = read_number(&memory.join(used));
-    let sum_of = |names: &[&str]| names.iter().map(|name| value_of(&stat, name)).sum::<u64>();
-    // A file that was read twice is "active" cache. Shared memory and tmpfs can't be dropped, and
-    // are on neither list.
-    let needed_memory_bytes = match dirs.len() {
-        1 => used.saturating_sub(sum_of(&["active_file", "inactive_file", "slab_reclaimable"])),
-        _ => sum_of(&["total_rss", "total_shmem"]),
-    };
+    let needed_memory_bytes = needed_bytes(&stat, (dirs.len() == 1).then_some(used));
     let limit = read_number(&memory.join(limit));
     let counters = Counters {
         cpu_ns,
@@ -65,6 +59,19 @@ pub fn read_counters(dirs: &[PathBuf]) -> Option<Counters> {
     };
     // Every process has run for a moment, so zero means that the file was gone.
     (cpu_ns > 0).then_some(counters)
+}
+
+/// [`Counters::needed_memory_bytes`], from a group's `memory.stat` and its `memory.current`.
+pub(super) fn needed_bytes(stat: &str, used_on_v2: Option<u64>) -> u64 {
+    let sum_of = |names: &[&str]| names.iter().map(|name| value_of(stat, name)).sum::<u64>();
+    // A file that was read twice is "active" cache. Shared memory and tmpfs can't be dropped, and
+    // are on neither list.
+    match used_on_v2 {
+        Some(used) => {
+            used.saturating_sub(sum_of(&["active_file", "inactive_file", "slab_reclaimable"]))
+        }
+        None => sum_of(&["total_rss", "total_shmem"]),
+    }
 }
 
 #[cfg(test)]

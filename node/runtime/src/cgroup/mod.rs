@@ -6,12 +6,18 @@
 
 mod devices;
 mod files;
+mod groups;
+mod kills;
 mod meter;
+mod node;
 mod v1;
 mod v2;
 
 pub(crate) use files::{CGROUP_ROOT, CgroupError};
+pub use groups::Groups;
+pub use kills::{KillCounter, KillCounts, kills_on_machine};
 pub use meter::{Counters, read_counters};
+pub use node::{Memory, NodeGroup};
 
 use crate::Stats;
 use files::{make_dir, open_dir, write};
@@ -270,14 +276,9 @@ impl Cgroup {
         Ok(state.lines().any(|line| line == expected))
     }
 
-    /// Whether the out-of-memory killer took a process of the container.
-    pub(crate) fn oom_killed(&self) -> bool {
-        let file = match self.layout {
-            Layout::V1(_) => "memory.oom_control",
-            Layout::V2(_) => "memory.events",
-        };
-        let events = self.dir("memory").map(|dir| files::read_text(&dir.join(file)));
-        events.is_some_and(|events| files::value_of(&events, "oom_kill") > 0)
+    /// Begins to count the container's kills. The groups must have their limits.
+    pub(crate) fn kill_counter(&self) -> KillCounter {
+        KillCounter::open(Groups::new(self.dirs()), KillCounts::default())
     }
 
     /// Reads all counters; those of controllers that are not there stay zero.

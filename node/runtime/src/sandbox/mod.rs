@@ -16,12 +16,15 @@ pub use root::{Bind, Root};
 use crate::capabilities;
 use crate::seccomp::Filter;
 use nix::errno::Errno;
+use nix::fcntl::{OFlag, open};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::prctl;
 use nix::sys::resource::setrlimit;
 use nix::sys::signal::Signal;
+use nix::sys::stat::Mode;
 use nix::unistd::{self, Gid, Pid, Uid};
 use root::RootError;
+use shoal_model::rank::Rank;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -34,6 +37,7 @@ use std::process::Command;
 #[must_use = "a sandbox does nothing until it is entered"]
 pub struct Sandbox {
     hostname: Option<String>,
+    oom_score: Option<String>,
     view: View,
     limits: Vec<(Resource, u64)>,
     /// One bit for each capability that stays in the bounding set.
@@ -80,6 +84,12 @@ impl Sandbox {
     /// Gives the process a host name of its own.
     pub fn hostname(self, name: &str) -> Self {
         Self { hostname: Some(name.to_owned()), ..self }
+    }
+
+    /// Makes the child the first to be killed when memory runs out. It would inherit the daemon's
+    /// place, which is the last. This is only for [`Self::confine`].
+    pub fn chore(self) -> Self {
+        Self { oom_score: Some(crate::oom_score::of(Rank::Chore).to_string()), ..self }
     }
 
     /// Sets both the soft and the hard limit of a resource.
@@ -152,6 +162,10 @@ impl Sandbox {
 
     /// Each step needs privileges that a later one takes away. None may allocate or take a lock.
     fn apply(&self) -> Result<(), EnterError<'_>> {
+        if let Some(score) = &self.oom_score {
+            let file = open(c"/proc/self/oom_score_adj", OFlag::O_WRONLY, Mode::empty())?;
+            unistd::write(&file, score.as_bytes())?;
+        }
         if let Some(name) = &self.hostname {
             unshare(CloneFlags::CLONE_NEWUTS)?;
             unistd::sethostname(name)?;

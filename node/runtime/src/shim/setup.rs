@@ -216,6 +216,7 @@ fn make(bundle: &Bundle, plan: Plan, state: &mut StateRecord) -> Result<Shim, Fa
         bundle: bundle.clone(),
         basis: ExecBasis { seccomp, namespaces, oom_score, null },
         stdin_once: shim.stdio.stdin_once,
+        kills: cgroup.kill_counter(),
         cgroup,
         init_pid: child.pid,
         host_pids: HostPids { shim: state.shim_pid, init: state.init_pid },

@@ -3,7 +3,7 @@
 use super::connection::{Connection, Role, Stdin, is_own_user};
 use super::poll::{Deadline, PollToken, Watch};
 use super::streams::{Null, READ_BYTES, Streams, Taken};
-use crate::cgroup::{self, Cgroup};
+use crate::cgroup::{self, Cgroup, KillCounter};
 use crate::container::{self, Ended, Message, ShimSide};
 use crate::logs::{LogWriter, StreamKind};
 use crate::proto::{ExecRequest, Phase, Response, ShimStatus};
@@ -71,6 +71,7 @@ pub(super) struct Shim {
     pub(super) basis: ExecBasis,
     pub(super) stdin_once: bool,
     pub(super) cgroup: Cgroup,
+    pub(super) kills: KillCounter,
     /// In the shim's PID namespace.
     pub(super) init_pid: i32,
     pub(super) host_pids: HostPids,
@@ -384,7 +385,8 @@ impl Shim {
         self.break_freeze("the container has exited");
         self.hear_init();
         self.init_sync = None;
-        let oom_killed = self.cgroup.oom_killed();
+        let kills = self.kills.read();
+        let oom_killed = kills.kills > 0;
         let remains = cgroup::remove_dirs(&self.cgroup.dirs());
         self.drain();
         if matches!(self.phase, Phase::SettingUp) {
@@ -401,7 +403,7 @@ impl Shim {
         };
         // A full disk must not keep the news from waiting clients; a later daemon then finds the
         // container lost.
-        drop(self.bundle.write_exit(exit));
+        drop(self.bundle.write_exit(exit, oom_killed.then_some(kills)));
         // Groups that can't be removed are retried at deletion, which reports the error.
         drop(remains);
         self.exit = Some(exit);

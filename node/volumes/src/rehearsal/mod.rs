@@ -16,8 +16,8 @@ use container::{LABEL, NAME_PREFIX, spare_name};
 use futures_util::StreamExt as _;
 use shoal_agent::{EngineRuntime, TaskRuntime as _};
 use shoal_engine::{
-    EngineError, EngineHandle, ListFilter, LogOptions, Owner, RemoveOptions, VolumeCreate,
-    WaitCondition,
+    EngineError, EngineHandle, ListFilter, LogOptions, NodeGroup, Owner, RemoveOptions,
+    VolumeCreate, WaitCondition,
 };
 use shoal_model::error::{chain, printable};
 use shoal_model::volume::feed::{RehearsalOrder, RehearsalPart};
@@ -107,7 +107,7 @@ impl Rehearser {
         }
         // The container exists from here on, so that a prune leaves its volumes alone.
         let (name, has_less_memory) = self.create(order).await?;
-        let snapshot = watch.over(restore(&order.parts, &dirs)).await?;
+        let snapshot = watch.over(restore(self.engine.node_group(), &order.parts, &dirs)).await?;
         self.engine.start_container(&name).await.map_err(|err| match err {
             EngineError::Start { exit_code: 126 | 127, .. } => {
                 RehearsalOutcome::Failed(chain(&err))
@@ -135,7 +135,9 @@ impl Rehearser {
     async fn create(&self, order: &RehearsalOrder) -> Step<(String, bool)> {
         let own_bytes =
             Some(order.task.spec.resources.limits.memory_bytes).filter(|bytes| *bytes > 0);
-        let spare_bytes = available_memory_bytes().map(|bytes| bytes / 2);
+        let spare_bytes = i64::try_from(self.engine.node_group().memory().available_bytes / 2)
+            .ok()
+            .filter(|bytes| *bytes > 0);
         let memory_bytes = own_bytes.into_iter().chain(spare_bytes).min();
         let command = crate::commands::shell(&order.command);
         let task = container::task(
@@ -250,13 +252,13 @@ fn reserve(data_root: &Path, order: &RehearsalOrder, size_bytes: u64) -> Step<u6
 }
 
 /// Fills one directory for each part. Returns the id of the first part's snapshot.
-async fn restore(parts: &[RehearsalPart], dirs: &[PathBuf]) -> Step<String> {
+async fn restore(node: &NodeGroup, parts: &[RehearsalPart], dirs: &[PathBuf]) -> Step<String> {
     let mut repositories = Vec::new();
     let mut lists = Vec::new();
     for part in parts {
         let restic =
             Restic::new(&part.repository.location, &part.credentials).map_err(|err| unfit(&err))?;
-        let restic = restic.in_background();
+        let restic = restic.in_background(node);
         lists.push(known_snapshots(&restic, part).await?);
         repositories.push(restic);
     }
@@ -327,12 +329,6 @@ fn of_one_instant(lists: &[Vec<Snapshot>]) -> Option<Vec<&Snapshot>> {
         });
         [Some(snapshot)].into_iter().chain(beside).collect()
     })
-}
-
-fn available_memory_bytes() -> Option<i64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    line.split_whitespace().next()?.parse::<i64>().ok()?.checked_mul(1_024)
 }
 
 fn unfit(err: &(dyn std::error::Error + 'static)) -> RehearsalOutcome {

@@ -13,6 +13,8 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 use shoal_engine::sandbox::{Bind, Root, Sandbox};
+use shoal_engine::{NodeGroup, oom_score};
+use shoal_model::rank::Rank;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::process::CommandExt as _;
@@ -68,6 +70,8 @@ pub(super) struct Jail {
     pub(super) hostname: String,
     /// It gets a low priority for processors and disks.
     pub(super) gives_way: bool,
+    /// The node to whose tasks it then gives way.
+    pub(super) node: Option<NodeGroup>,
 }
 
 /// A running program. Dropping it kills the program.
@@ -93,6 +97,7 @@ type Started = (Process, ChildStdin, ChildStdout);
 
 impl Jail {
     pub(super) async fn start(self) -> io::Result<Started> {
+        let node = self.node.clone().filter(|_| self.gives_way);
         let (started, starting) = oneshot::channel();
         let runtime = tokio::runtime::Handle::current();
         // Namespaces and priorities belong to a thread. The kernel kills the program when this
@@ -105,10 +110,13 @@ impl Jail {
             }
         })?;
         let (process, stdin, stdout) = starting.await.map_err(io::Error::other)??;
-        // The daemon's unit makes its children the last choice of the OOM killer, and a backup must
-        // not cost a database.
-        if let Err(err) = fs::write(format!("/proc/{}/oom_score_adj", process.pid), "500") {
-            tracing::debug!(%err, "failed to raise the OOM score of restic");
+        let pid = process.pid.as_raw();
+        let ranking = shoal_spawn::spawn_blocking(move || {
+            oom_score::set(pid, oom_score::of(Rank::Chore))?;
+            node.map_or(Ok(()), |node| node.add_chore(pid.cast_unsigned()))
+        });
+        if let Ok(Err(err)) = ranking.await {
+            tracing::debug!(%err, "failed to give restic the rank of a chore");
         }
         Ok((process, stdin, stdout))
     }

@@ -19,6 +19,7 @@ pub(crate) use output::Snapshot;
 use output::{Summary, Trouble, gist};
 use refusal::{Refusal, rules_out_removals};
 use shoal_backoff::Backoff;
+use shoal_engine::NodeGroup;
 use shoal_engine::sandbox::Bind;
 use shoal_model::volume::Programs;
 use shoal_model::volume::credentials::{
@@ -149,6 +150,7 @@ impl Restic {
             files: Vec::new(),
             hostname: "shoal".to_owned(),
             gives_way: false,
+            node: None,
         };
         if let RepositoryLocation::Sftp { login, port } = place {
             let (Some(key), Some(known_hosts)) = (&credentials.ssh_key, known_hosts) else {
@@ -171,8 +173,10 @@ impl Restic {
     }
 
     /// Signs the locks. restic takes a lock for stale if it has this host's name and its process is
-    /// gone, so two machines of one name would break each other's.
-    pub(crate) fn on_node(mut self, node_id: NodeId) -> Self {
+    /// gone, so two machines of one name would break each other's. Long calls become chores of
+    /// `node`.
+    pub(crate) fn on_node(mut self, node_id: NodeId, node: &NodeGroup) -> Self {
+        self.jail.node = Some(node.clone());
         self.jail.hostname = format!("shoal-{node_id}");
         self
     }

@@ -3,6 +3,7 @@
 use super::output::{Trouble, is_denied};
 use super::{Call, Restic, VOLUME, WORK_SILENCE_MAX};
 use crate::error::{Result, VolumeError};
+use shoal_engine::NodeGroup;
 use shoal_model::error::chain;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
@@ -12,7 +13,8 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 impl Restic {
     /// Gives all calls a low priority for processors and disks.
-    pub(crate) fn in_background(mut self) -> Self {
+    pub(crate) fn in_background(mut self, node: &NodeGroup) -> Self {
+        self.jail.node = Some(node.clone());
         self.jail.gives_way = true;
         self
     }

@@ -50,7 +50,8 @@ start
 soon shoal svc update -d --route-add more.test:8080 shop
 soon is hello curl -fsSk --resolve more.test:443:127.0.0.1 https://more.test/
 is "$keeper $proxy" echo "$(pids proxy-keeper)" "$(pids proxy)"
-is 0 cat "/proc/$proxy/oom_score_adj"
+# Not every machine allows a negative score.
+grep -qxE -- '-600|0' "/proc/$proxy/oom_score_adj"
 
 # A daemon replaces a keeper that has died, and the new one has the same sockets.
 sockets() { ss -Hltne '( sport = :80 or sport = :443 )' | grep -o 'ino:[0-9]*' | sort; }

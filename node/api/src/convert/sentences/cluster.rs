@@ -119,7 +119,7 @@ pub(super) fn task(facts: &Facts<'_>) -> Option<Told> {
     };
     let on_node = facts.on_node();
     let how = match facts.get("oom") {
-        Some(_) => ", because it ran out of memory".to_owned(),
+        Some(_) => format!(", because it ran out of memory{}", facts.with_shortage()),
         None => facts.with_exit_code(),
     };
     let (tone, what) = match facts.action() {

@@ -63,7 +63,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     (Kind::CrashLoop, "Service NAME keeps crashing.", "Service NAME has stopped crashing."),
     (
         Kind::OutOfMemory,
-        "A task of service NAME was killed because it ran out of memory.",
+        "A process of service NAME was killed for lack of memory.",
         "The warning that service NAME ran out of memory has ended.",
     ),
     (

@@ -2,6 +2,7 @@
 
 use shoal_model::NodeId;
 use shoal_model::event::Event;
+use shoal_model::rank::Shortage;
 use shoal_wire::v1::event::Tone;
 
 /// As many digits of an id as Docker shows.
@@ -41,6 +42,12 @@ impl Facts<'_> {
     /// ` with exit code N`, or nothing.
     pub(super) fn with_exit_code(&self) -> String {
         self.get("exitCode").map(|code| format!(" with exit code {code}")).unwrap_or_default()
+    }
+
+    /// What was full at a kill for memory, after a colon. It is empty if the event does not say.
+    pub(super) fn with_shortage(&self) -> String {
+        let shortage = self.get(Shortage::ATTRIBUTE).and_then(Shortage::parse);
+        shortage.map(|it| format!(": {}", it.clause())).unwrap_or_default()
     }
 
     /// Replaces the ids of nodes, which a text has in backticks, by their names.

@@ -24,7 +24,7 @@ pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {
             (Neutral, format!("{it} ended{code}"))
         }
         "die" => (Warning, format!("{it} ended{code}")),
-        "oom" => (Bad, format!("{it} ran out of memory")),
+        "oom" => (Bad, format!("{it} ran out of memory{}", facts.with_shortage())),
         "destroy" => (Neutral, format!("{it} was removed")),
         "pause" => (Neutral, format!("{it} was paused")),
         "unpause" => (Neutral, format!("{it} was resumed")),

@@ -1,0 +1,83 @@
+//! Tells the kernel the rank of a container. Whatever its configuration states is left as it is.
+//!
+//! A failure here is only logged: a task without its rank is better than no task.
+
+use super::record::{ContainerDir, ContainerRecord};
+use crate::config::ContainerConfig;
+use shoal_runtime::{Bundle, Groups, NodeGroup, oom_score};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the limit of the builds follows the needs of everything else.
+const BUILDS_PERIOD: Duration = Duration::from_millis(500);
+
+/// The score of the container's processes.
+pub(super) fn score(record: &ContainerRecord) -> i32 {
+    match record.config.host.oom_score_adj {
+        0 => record.rank().map_or(0, oom_score::of),
+        stated => stated,
+    }
+}
+
+/// Whether the container belongs into [`NodeGroup::BUILDS`].
+pub(super) fn is_among_builds(config: &ContainerConfig) -> bool {
+    let host = &config.host;
+    config.is_build_step && host.cgroup_parent.is_empty() && host.resources.memory_bytes == 0
+}
+
+/// Sets the weights and the bounds of a container whose groups exist.
+pub(super) async fn apply(node: &NodeGroup, record: &Arc<ContainerRecord>, dir: &ContainerDir) {
+    let Some(rank) = record.rank() else { return };
+    let (node, config) = (node.clone(), Arc::clone(&record.config));
+    change(record, dir, move |groups| {
+        let stated = &config.host.resources;
+        if let Some(max) = node.processes_each_max().filter(|_| stated.pids_limit == 0) {
+            groups.bound_processes(max)?;
+        }
+        if stated.cpu_shares == 0 {
+            groups.weigh_processors(rank)?;
+        }
+        if stated.blkio_weight == 0 {
+            groups.weigh_disks(rank)?;
+        }
+        if is_among_builds(&config) { node.prepare_builds() } else { Ok(()) }
+    })
+    .await;
+}
+
+/// Scores the processes of a container that an earlier daemon has started. If that knew no ranks,
+/// the shim gives no score to its execs either.
+pub(super) async fn score_adopted(record: &ContainerRecord, dir: &ContainerDir) {
+    if record.rank().is_some() {
+        let score = score(record);
+        change(record, dir, move |groups| {
+            groups.score_processes(score);
+            Ok(())
+        })
+        .await;
+    }
+}
+
+/// Keeps the limit of the builds up to date, until the future is dropped.
+pub(super) async fn keep_builds_bounded(node: &NodeGroup) {
+    loop {
+        shoal_spawn::beat::pause(BUILDS_PERIOD).await;
+        let node = node.clone();
+        if let Ok(Err(err)) = shoal_spawn::spawn_blocking(move || node.bound_builds()).await {
+            tracing::debug!(%err, "failed to change the memory limit of the builds");
+        }
+    }
+}
+
+async fn change(
+    record: &ContainerRecord,
+    dir: &ContainerDir,
+    work: impl FnOnce(Groups) -> io::Result<()> + Send + 'static,
+) {
+    let bundle = Bundle::new(dir.bundle());
+    let work = move || work(Groups::new(bundle.read_cgroups().map_err(io::Error::other)?));
+    if let Ok(Err(err)) = shoal_spawn::spawn_blocking(work).await {
+        tracing::warn!(container_id = %record.id, %err, "failed to set the rank of a container");
+    }
+}

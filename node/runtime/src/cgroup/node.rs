@@ -1,0 +1,180 @@
+//! The parent of a node's containers: how much they have together, and the groups of its chores.
+//! Everything here blocks.
+
+use super::files::{CGROUP_ROOT, make_dir, read_number, read_text};
+use super::groups::Groups;
+use super::meter::needed_bytes;
+use super::v2;
+use shoal_model::rank::Rank;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Builds leave this part of the memory to the tasks, which need some file cache to run at all.
+const MARGIN_DIVISOR: u64 = 16;
+const MARGIN_BYTES_MAX: u64 = 256 << 20;
+
+/// A small build may try even on a full node. Its score still makes it the first to be killed.
+const BUILD_BYTES_MIN: u64 = 64 << 20;
+
+/// Two replicas that both fork without end still leave a fifth of the node's processes.
+const PROCESSES_PERCENT_MAX: u64 = 40;
+
+/// A node's cgroup parent. A limit on it, or above it, counts as the size of the machine.
+#[derive(Debug, Clone)]
+pub struct NodeGroup {
+    /// Below the root of each hierarchy.
+    path: PathBuf,
+    is_v2: bool,
+}
+
+/// The memory of a node. Both numbers are zero if the kernel does not tell.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Memory {
+    pub total_bytes: u64,
+    /// What programs can get without swapping. It includes the file cache.
+    pub available_bytes: u64,
+}
+
+impl NodeGroup {
+    /// The group that holds the containers of all builds.
+    pub const BUILDS: &str = "builds";
+    /// The group of chores that are no containers.
+    pub const CHORES: &str = "chores";
+
+    /// The group need not exist yet.
+    pub fn new(cgroup_parent: &str) -> Self {
+        let is_v2 = Path::new(CGROUP_ROOT).join("cgroup.controllers").exists();
+        Self { path: cgroup_parent.trim_start_matches('/').into(), is_v2 }
+    }
+
+    /// The node's memory at this moment.
+    pub fn memory(&self) -> Memory {
+        let machine = Memory::parse(&read_text(Path::new("/proc/meminfo")));
+        let limits = self.limits("memory", self.memory_limit_file());
+        let binding = limits.iter().filter(|(_, limit)| *limit < machine.total_bytes);
+        binding.fold(machine, |memory, (dir, limit)| Memory {
+            total_bytes: memory.total_bytes.min(*limit),
+            available_bytes: memory.available_bytes.min(limit.saturating_sub(self.needed(dir))),
+        })
+    }
+
+    /// The processes and threads that one task or one step of a build may have.
+    pub fn processes_each_max(&self) -> Option<u64> {
+        let kernel = Path::new("/proc/sys/kernel");
+        let of_kernel = ["pid_max", "threads-max"].map(|name| read_number(&kernel.join(name)));
+        let of_groups = self.limits("pids", "pids.max").into_iter().map(|(_, limit)| limit);
+        let total = of_groups.chain(of_kernel).filter(|limit| *limit > 0).min()?;
+        Some(total * PROCESSES_PERCENT_MAX / 100)
+    }
+
+    /// Makes the group [`Self::BUILDS`], and bounds it.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn prepare_builds(&self) -> io::Result<()> {
+        self.make_chore_groups(Self::BUILDS, &["cpu", "blkio", "memory"])?;
+        self.bound_builds()
+    }
+
+    /// Limits all builds together to the memory that nothing else needs now. A score alone would
+    /// act only after they had driven the tasks' files out of the cache, or their memory into swap.
+    ///
+    /// # Errors
+    /// The kernel refuses, as v1 does if the builds have more already.
+    pub fn bound_builds(&self) -> io::Result<()> {
+        let dir = self.root("memory").join(&self.path).join(Self::BUILDS);
+        // A build grows or shrinks between the readings, and must not be killed for that.
+        let (before, memory, after) = (self.needed(&dir), self.memory(), self.needed(&dir));
+        let limit = memory.for_builds(before.max(after));
+        Groups(vec![dir]).set("memory", self.memory_limit_file(), limit)
+    }
+
+    /// Gives a child of the daemon a chore's share of processors and disks. Its niceness counts
+    /// only within its own group, and so not against any task.
+    ///
+    /// # Errors
+    /// The kernel refuses, or the process has ended.
+    pub fn add_chore(&self, pid: u32) -> io::Result<()> {
+        let controllers = ["cpu", "blkio"];
+        let groups = self.make_chore_groups(Self::CHORES, &controllers)?;
+        controllers.iter().try_for_each(|name| groups.set(name, "cgroup.procs", pid.into()))
+    }
+
+    fn make_chore_groups(&self, name: &str, controllers: &[&str]) -> io::Result<Groups> {
+        let path = self.path.join(name);
+        if self.is_v2 {
+            v2::enable_controllers(Path::new(CGROUP_ROOT), &path).map_err(io::Error::other)?;
+        }
+        let mut roots: Vec<_> = controllers.iter().map(|name| self.root(name)).collect();
+        roots.dedup();
+        for root in roots.iter().filter(|root| root.exists()) {
+            make_dir(&root.join(&path)).map_err(io::Error::other)?;
+        }
+        let groups = Groups(roots.iter().map(|root| root.join(&path)).collect());
+        groups.weigh_processors(Rank::Chore)?;
+        groups.weigh_disks(Rank::Chore)?;
+        Ok(groups)
+    }
+
+    /// The groups from this one upwards that have a number in `file`, each with that number.
+    fn limits(&self, controller: &str, file: &str) -> Vec<(PathBuf, u64)> {
+        let root = self.root(controller);
+        let dirs = self.path.ancestors().map(|path| root.join(path));
+        dirs.filter_map(|dir| {
+            let limit = read_text(&dir.join(file)).trim().parse().ok()?;
+            Some((dir, limit))
+        })
+        .collect()
+    }
+
+    fn needed(&self, dir: &Path) -> u64 {
+        let used_on_v2 = self.is_v2.then(|| read_number(&dir.join("memory.current")));
+        needed_bytes(&read_text(&dir.join("memory.stat")), used_on_v2)
+    }
+
+    fn root(&self, controller: &str) -> PathBuf {
+        Path::new(CGROUP_ROOT).join(if self.is_v2 { "" } else { controller })
+    }
+
+    const fn memory_limit_file(&self) -> &'static str {
+        if self.is_v2 { "memory.max" } else { "memory.limit_in_bytes" }
+    }
+}
+
+impl Memory {
+    fn parse(meminfo: &str) -> Self {
+        let bytes = |key: &str| {
+            let line = meminfo.lines().find_map(|line| line.strip_prefix(key));
+            let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+            kib.unwrap_or(0) << 10
+        };
+        Self { total_bytes: bytes("MemTotal:"), available_bytes: bytes("MemAvailable:") }
+    }
+
+    /// The limit for builds that have `held_bytes` now.
+    fn for_builds(self, held_bytes: u64) -> u64 {
+        let margin = (self.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
+        (held_bytes + self.available_bytes).saturating_sub(margin).max(BUILD_BYTES_MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn builds_get_what_nothing_else_needs_but_for_a_margin() {
+        for (total, available, held, expected) in [
+            (1_024_u64, 500_u64, 0_u64, 436_u64),
+            (1_024, 200, 300, 436),
+            (1_024, 10, 300, 246),
+            (1_024, 10, 0, 64),
+            (65_536, 60_256, 0, 60_000),
+        ] {
+            let [total, available] = [total << 10, available << 10];
+            let text =
+                format!("MemTotal: {total} kB\nMemFree: 1 kB\nMemAvailable:  {available} kB");
+            assert_eq!(Memory::parse(&text).for_builds(held << 20) >> 20, expected);
+        }
+    }
+}

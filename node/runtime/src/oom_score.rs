@@ -1,0 +1,59 @@
+//! The scores by which the kernel chooses a process to kill when memory runs out.
+//!
+//! The kernel adds a process's share of the machine's memory, in thousandths, to its score, and
+//! kills the one with the highest sum. Children inherit the score.
+
+use shoal_model::rank::Rank;
+use std::{fs, io};
+
+const OWN_FILE: &str = "/proc/self/oom_score_adj";
+
+/// The score of the daemon, which netd inherits. `packaging/shoal.service` has the same.
+const DAEMON: i32 = -900;
+
+/// The proxy outlives a database, unless a flood has made it the larger of the two by far.
+pub const PROXY: i32 = -600;
+
+/// With a lower score, a database that leaks would cost the machine all of its own services first.
+const WITH_DATA: i32 = -500;
+
+/// The score for a rank. Plain containers and the machine's own programs have zero.
+pub fn of(rank: Rank) -> i32 {
+    by_rank(rank, own() <= WITH_DATA)
+}
+
+/// Puts this process and its later children behind all ranks.
+///
+/// # Errors
+/// The process lacks `CAP_SYS_RESOURCE`, as in a container. [`of`] keeps the order all the same.
+pub fn protect_daemon() -> io::Result<()> {
+    if own() <= DAEMON { Ok(()) } else { fs::write(OWN_FILE, DAEMON.to_string()) }
+}
+
+/// Sets the score of a process.
+///
+/// # Errors
+/// The process has ended, or the score is lower than this one may give.
+pub fn set(pid: i32, score: i32) -> io::Result<()> {
+    fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string())
+}
+
+/// `None` if the process has ended.
+pub(crate) fn read(pid: i32) -> Option<i32> {
+    fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).ok()?.trim().parse().ok()
+}
+
+fn own() -> i32 {
+    read(std::process::id().cast_signed()).unwrap_or(0)
+}
+
+/// Where no score can be negative, Shoal has zero, and the ranks share what is above it.
+const fn by_rank(rank: Rank, may_be_negative: bool) -> i32 {
+    match (rank, may_be_negative) {
+        (Rank::Chore, _) => 1_000,
+        (Rank::WithoutData, true) => 300,
+        (Rank::WithoutData, false) => 800,
+        (Rank::WithData, true) => WITH_DATA,
+        (Rank::WithData, false) => 50,
+    }
+}
