@@ -3,6 +3,7 @@
 
 use crate::claims::Budgets;
 use crate::dns_providers::Providers;
+use crate::gauge::Gauge;
 use crate::judgements::Judgements;
 use crate::netfeed::NetFeeds;
 use crate::registries::Registries;
@@ -61,6 +62,8 @@ pub struct Context {
     pub registries: Option<Arc<dyn Registries>>,
     /// The way to ask nodes. `None` in a manager without a host.
     pub nodes: Option<Nodes>,
+    /// What this manager has measured of the memory of nodes and services.
+    pub gauge: Gauge,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
     /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not
@@ -98,6 +101,7 @@ impl Context {
             providers: Providers::default(),
             registries: None,
             nodes: None,
+            gauge: Gauge::default(),
             budgets: Budgets::default(),
             turns: Arc::default(),
             author: None,

@@ -37,6 +37,7 @@
 //! * `loops::slowdown` lengthens the heartbeat period and the timeouts of a large cluster. All code
 //!   therefore takes these times from `State::heartbeats`.
 //! * `host_paths` asks the nodes which of the paths that tasks bind they have.
+//! * `gauge` asks them how much memory they and their tasks have.
 //! * `project_copies` asks them what tasks have written to project files.
 //! * `automation` scales services by their load and follows the tags of images. It asks nodes and
 //!   registries through the `Host` that the daemon supplies, and the decision itself is a pure
@@ -105,6 +106,7 @@ pub mod dispatcher;
 pub mod dns_providers;
 mod entrance;
 pub mod events;
+pub mod gauge;
 mod host_paths;
 mod images;
 mod issuer;

@@ -34,6 +34,7 @@ use crate::conditions::lost_quorum;
 use crate::context::Context;
 use crate::control::ControlApi;
 use crate::dispatcher::Dispatcher;
+use crate::gauge::Gauge;
 use crate::images::Tracker;
 use crate::loops;
 use crate::role_manager::RoleManager;
@@ -328,7 +329,8 @@ impl ManagerHandle {
         let registries = host.as_ref().map(|host| Arc::clone(&host.registries));
         let sources = host.map(|host| Arc::new(host.connect(&context, node_id)));
         let nodes = sources.as_ref().map(|sources| sources.nodes.clone());
-        let context = Context { registries, nodes, ..context };
+        let gauge = Gauge::new(nodes.clone());
+        let context = Context { registries, nodes, gauge, ..context };
         let control = ControlApi::new(context.clone(), Arc::clone(&connector), node_id);
         let dispatcher = Dispatcher::new(context.clone());
         Self {
@@ -464,6 +466,9 @@ impl ManagerHandle {
             let floating =
                 crate::entrance::floating::run(parts.context.clone(), sources.nodes.clone());
             parts.tasks.spawn(crate::runner::once_reached(&parts.context, floating.boxed()));
+            let rounds = parts.context.gauge.clone().run(parts.context.store.clone());
+            let cancel = parts.context.cancel.clone();
+            parts.tasks.spawn(cancel.run_until_cancelled_owned(rounds).map(drop).boxed());
             parts.tasks.spawn(crate::host_paths::run(parts.context.clone()).boxed());
             parts.tasks.spawn(crate::project_copies::run(parts.context.clone()).boxed());
             parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());

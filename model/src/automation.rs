@@ -76,13 +76,17 @@ pub struct Automation {
     pub following: Option<Note>,
     /// The images that the service was taken back from, oldest first. At most [`ROLLED_BACK_MAX`].
     pub rolled_back: Vec<Digest>,
+    /// What was last done about a new task for which no node had the memory.
+    #[serde(default, with = "Added::<10, 420>")]
+    pub room: Option<Note>,
 }
 
 impl Automation {
     /// The note that was written since `before`, if any. One write never has two.
     pub fn note_since(&self, before: &Self) -> Option<&Note> {
         let scaling = self.scaling.as_ref().filter(|_| self.scaling != before.scaling);
-        scaling.or(self.following.as_ref().filter(|_| self.following != before.following))
+        let room = self.room.as_ref().filter(|_| self.room != before.room);
+        scaling.or(room).or(self.following.as_ref().filter(|_| self.following != before.following))
     }
 
     /// The last note about the count, and the last about the tag.

@@ -103,6 +103,7 @@ pub mod query;
 pub mod quote;
 pub mod rank;
 pub mod reach;
+pub mod readings;
 mod recorded_stack;
 pub mod redact;
 mod redacted;

@@ -171,6 +171,7 @@ impl Redact for Automation {
         Self {
             scaling: self.scaling.map(note),
             following: self.following.map(note),
+            room: self.room,
             rolled_back: self.rolled_back,
         }
     }

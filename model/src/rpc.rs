@@ -97,6 +97,8 @@ pub enum Method {
     RaftLogLost = 161,
     /// What the node has at some paths ([`crate::host_path::InspectPaths`]).
     InspectPaths = 92,
+    /// The memory of the node and of its tasks ([`crate::readings::ReadMemory`]).
+    Memory = 93,
     /// What the node's Docker has of a project, or a step of its move. Request and answer are JSON
     /// text.
     Docker = 170,
@@ -126,7 +128,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 49] = [
+    pub const ALL: [Self; 50] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -157,6 +159,7 @@ impl Method {
         Self::NetCheck,
         Self::Usage,
         Self::TaskLoads,
+        Self::Memory,
         Self::MissingPaths,
         Self::InspectPaths,
         Self::WrittenCopies,
@@ -215,6 +218,7 @@ impl Method {
             | Self::NetCheck
             | Self::Usage
             | Self::TaskLoads
+            | Self::Memory
             | Self::MissingPaths
             | Self::InspectPaths
             | Self::WrittenCopies

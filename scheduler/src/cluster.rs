@@ -1,6 +1,7 @@
 //! The incremental view of nodes, tasks and volumes, indexed for placement.
 
 use crate::eligibility::{EligibilityCache, NodeBits};
+use crate::memory::MemoryBudget;
 use crate::node::uncommitted;
 use crate::node::{Candidate, NodeEntry, PortHolder};
 use crate::paths::PathLimit;
@@ -66,6 +67,8 @@ pub struct Cluster {
     paths: Vec<Arc<HostPath>>,
     failures: BTreeMap<(ServiceId, NodeId), Vec<Timestamp>>,
     eligibility: EligibilityCache,
+    /// Unlike the rest, this does not follow the store. The caller sets it before each pass.
+    pub memory: MemoryBudget,
 }
 
 impl Cluster {
@@ -131,6 +134,7 @@ impl Cluster {
 
     /// Frees what a task, or a request that was placed, takes from its node.
     pub fn release(&mut self, service_id: ServiceId, task_id: TaskId) {
+        self.memory.give_back(task_id);
         let Some(service) = self.services.get_mut(&service_id) else {
             return;
         };
@@ -333,6 +337,7 @@ impl Cluster {
     pub(crate) fn place(&mut self, request: &TaskRequest, node: u32) {
         let node_id = self.node(node).id;
         let plugins = self.node(node).plugins().to_vec();
+        self.memory.take(request, node_id);
         self.volumes.bind(request, node_id, &plugins);
         for bind in request.spec.host_binds() {
             let slot = (request.service_name.as_str(), request.slot);

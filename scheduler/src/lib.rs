@@ -13,6 +13,7 @@
 //! * `constraint`, `relation` and `volumes` have the rules for constraints, for affinities and for
 //!   volumes.
 //! * `paths` has the rule for the paths of nodes that tasks bind.
+//! * `memory` has the measured memory, by which nodes with room come first.
 //! * `level` looks for moves.
 //!
 //! # What it never does
@@ -34,6 +35,7 @@ pub mod constraint;
 mod eligibility;
 mod filter;
 mod level;
+mod memory;
 mod node;
 mod paths;
 mod platform;
@@ -47,6 +49,7 @@ mod volumes;
 pub use cluster::{Cluster, FAILURE_WINDOW, FAILURES_MAX};
 pub use filter::way_out;
 pub use level::{Gain, Levelling, Relief, best_move, unmet};
+pub use memory::MemoryBudget;
 pub use paths::{PathLimit, PathObstacle};
 pub use platform::platform_matches;
 pub use relation::{AffinityDomain, Relation};

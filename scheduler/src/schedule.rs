@@ -8,7 +8,7 @@ use crate::request::{Plan, TaskRequest};
 use crate::spread::{Rank, Ranking};
 use shoal_model::control::NodeRefusal;
 use shoal_model::task::{Refusal, RefusalKind};
-use shoal_model::{NodeId, TaskId, Timestamp};
+use shoal_model::{NodeId, ServiceId, TaskId, Timestamp};
 use std::collections::BTreeSet;
 
 /// Nodes that the short walk looks at per task before the group is ranked as a whole.
@@ -135,6 +135,7 @@ fn place_group(
         return;
     };
     let scope = Scope {
+        service_id: first.service_id,
         eligible: cluster.eligible(&first.spec.placement),
         failing: cluster.failing_nodes(first.service_id, now),
     };
@@ -206,6 +207,7 @@ fn place_pinned(
         let candidate = cluster.candidate(request.service_id, index);
         filters.admits(candidate).then_some((
             filters.affinity.rank(candidate),
+            cluster.memory.lack(request.service_id, node_id),
             candidate.service_tasks,
             node.wanted_tasks,
             node_id,
@@ -257,6 +259,7 @@ fn refuse_pinned(cluster: &Cluster, request: &TaskRequest, node_id: NodeId) -> V
 
 /// Data shared by all tasks of a group.
 struct Scope {
+    service_id: ServiceId,
     eligible: NodeBits,
     failing: BTreeSet<NodeId>,
 }
@@ -285,6 +288,7 @@ fn walk(
             let candidate = cluster.candidate(request.service_id, index);
             candidate.service_tasks == 0
                 && !scope.failing.contains(&candidate.node.id)
+                && cluster.memory.lack(request.service_id, candidate.node.id) == 0
                 && filters.room(candidate)
         };
         let placement = &first.spec.placement;
@@ -318,7 +322,7 @@ fn rank(
         cluster.place(request, best.index);
         let candidate = cluster.candidate(first.service_id, best.index);
         let fits = filters.room(candidate);
-        ranking.took(fits.then(|| scope.rank(&filters, candidate, best.index)));
+        ranking.took(fits.then(|| scope.rank(cluster, &filters, candidate, best.index)));
     }
 }
 
@@ -334,7 +338,7 @@ fn ranked(
     let rank_if_fits = |index: u32| {
         let candidate = cluster.candidate_with(service_use, index);
         (candidate.node.takes_tasks() && filters.room(candidate))
-            .then(|| scope.rank(filters, candidate, index))
+            .then(|| scope.rank(cluster, filters, candidate, index))
     };
     if ranking.is_flat() {
         for index in scope.eligible.ones() {
@@ -357,10 +361,17 @@ fn ranked(
 }
 
 impl Scope {
-    fn rank(&self, filters: &Filters<'_>, candidate: Candidate<'_>, index: u32) -> Rank {
+    fn rank(
+        &self,
+        cluster: &Cluster,
+        filters: &Filters<'_>,
+        candidate: Candidate<'_>,
+        index: u32,
+    ) -> Rank {
         Rank {
             failing: self.failing.contains(&candidate.node.id),
             missed: filters.affinity.rank(candidate),
+            lack: cluster.memory.lack(self.service_id, candidate.node.id),
             service_tasks: candidate.service_tasks,
             tasks: candidate.node.wanted_tasks,
             node_id: candidate.node.id,

@@ -1,9 +1,9 @@
 //! Which of the nodes that fit comes first.
 //!
 //! Without placement preferences: nodes that do not keep failing the service, then fewest missed
-//! affinities, then fewest tasks of the service, then fewest tasks, then the lowest id. With
-//! preferences the nodes form a tree, one level per preference, one branch per value, and the
-//! branch with the fewest tasks of the service comes first on each level.
+//! affinities, then the least lack of memory, then fewest tasks of the service, then fewest tasks,
+//! then the lowest id. With preferences the nodes form a tree, one level per preference, one branch
+//! per value, and the branch with the fewest tasks of the service comes first on each level.
 
 use crate::constraint::Key;
 use shoal_model::{Node, NodeId};
@@ -17,6 +17,8 @@ pub(crate) struct Rank {
     pub(crate) failing: bool,
     /// How badly the node misses the preferences of `--near` and `--apart`.
     pub(crate) missed: u16,
+    /// The bytes of memory that the node lacks for the task, by measurement.
+    pub(crate) lack: i64,
     pub(crate) service_tasks: u32,
     pub(crate) tasks: u32,
     pub(crate) node_id: NodeId,
@@ -142,6 +144,7 @@ mod tests {
         let rank = |failing, service_tasks, tasks, id| Rank {
             failing,
             missed: 0,
+            lack: 0,
             service_tasks,
             tasks,
             node_id: NodeId::from_bits(id),

@@ -25,13 +25,17 @@ pub fn cramped(state: &State, task: &Task) -> Option<NodeId> {
     let node = state.node(of(state, task)?)?;
     let old = state.tasks_beside(task).find(|it| holds_node(it) && it.node_id == Some(node.id))?;
     // Files that nobody has written to are not worth the gap in a release that starts first.
-    let is_worth_it = anonymous::home(state, task).is_some()
-        || placement::has_written_copy(state, &task.spec, node.id)
-        || !state.service(task.service_id)?.starts_first();
+    let is_worth_it =
+        has_data(state, task, node.id) || !state.service(task.service_id)?.starts_first();
     let is_cramped = is_worth_it
         && placement_admits(node, &task.spec.placement)
         && check_fit(state, task, node.id, None).is_err()
         && check_fit(state, task, node.id, Some(old)).is_ok()
         && tie_of(state, task).is_none_or(|tie| tie.nodes.contains(&node.id));
     is_cramped.then_some(node.id)
+}
+
+/// Whether the task would miss more on another node than files that nobody has written to.
+pub fn has_data(state: &State, task: &Task, home: NodeId) -> bool {
+    anonymous::home(state, task).is_some() || placement::has_written_copy(state, &task.spec, home)
 }

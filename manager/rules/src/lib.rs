@@ -28,6 +28,7 @@
 //! * [`together`] says which services share a node, and which node that is.
 //! * [`host_paths`] says whether a stack can have the paths that it binds, and where their data is.
 //! * [`project_copies`] keeps track of what tasks write to project files.
+//! * [`room`] says whether a node has the memory for a start, by what was measured.
 //! * [`home`] says which node a task prefers for the files that are there.
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
 //! * `platforms` plans builds in a cluster of several architectures, and says where an image can't
@@ -105,6 +106,7 @@ pub mod quorum;
 pub mod records;
 pub mod requests;
 pub mod rollback;
+pub mod room;
 mod second_writer;
 pub mod secret;
 pub mod service;

@@ -1,16 +1,25 @@
 //! A cluster of several architectures: for which of them an image is built, on which nodes, and
 //! where it can't run.
 
+use crate::room::{self, MIB};
 use shoal_model::control::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
 use shoal_model::images::BUILDER_LABEL;
 use shoal_model::spec::Platform;
 use shoal_model::{Availability, Node, NodeId, NodeState, ServiceMode, ServiceSpec};
 use shoal_scheduler::{constraint, platform_matches};
 use shoal_store::State;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most nodes or platforms that a message names.
 const NAMED_MAX: usize = 3;
+
+/// Nobody knows what a build needs before it has run. A node with this much spare memory counts as
+/// having room for one.
+const BUILD_BYTES: i64 = 512 * MIB;
+
+/// A smaller difference in spare memory is not worth the loss of the build cache.
+const BUILD_STEP_BYTES: i64 = 256 * MIB;
 
 /// How much a build needs a platform, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,15 +34,28 @@ enum Demand {
 /// manager builds the same ones.
 pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) -> BuildPlan {
     let own = state.node(caller).and_then(|node| node.platform()).unwrap_or_default();
+    let mut plan = BuildPlan::default();
     let mut parts = Vec::new();
     for (platform, demand) in demands(state, wanted) {
-        let site = if own.admits(&platform) { BuildSite::Here } else { site(state, &platform) };
+        let site = match site(state, &platform) {
+            site if !own.admits(&platform) => site,
+            // An image that is for no service is expected on the node that was asked.
+            BuildSite::Node { id, name }
+                if !wanted.services.is_empty() && is_roomier(state, id, caller) =>
+            {
+                plan.warnings.push(format!(
+                    "it is built on node `{name}`, because node `{}` has little free memory",
+                    state.node_name(caller)
+                ));
+                BuildSite::Node { id, name }
+            }
+            _ => BuildSite::Here,
+        };
         parts.push((BuildPart { platform, site }, demand));
     }
     let is_foreign = |part: &BuildPart| matches!(part.site, BuildSite::Foreign { .. });
     let has_other =
         parts.iter().any(|(part, demand)| !is_foreign(part) || *demand == Demand::Required);
-    let mut plan = BuildPlan::default();
     for (part, demand) in parts {
         match &part.site {
             BuildSite::Foreign { lack } if has_other && demand == Demand::Useful => {
@@ -45,10 +67,20 @@ pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) ->
             _ => plan.parts.push(part),
         }
     }
-    if wanted.platforms.is_empty() && matches!(&*plan.parts, [only] if only.platform == own) {
+    if wanted.platforms.is_empty()
+        && plan.parts == [BuildPart { platform: own, site: BuildSite::Here }]
+    {
         plan.parts.clear();
     }
     plan
+}
+
+/// Whether `own` has no room for a build, and `other` is known to be clearly better off.
+fn is_roomier(state: &State, other: NodeId, own: NodeId) -> bool {
+    let is_open = |node: &Node| node.takes_tasks() && node.disk_shortage().is_none();
+    let spares = room::spare(state, other).zip(room::spare(state, own));
+    state.node(other).is_some_and(|node| is_open(node))
+        && spares.is_some_and(|(other, own)| own < BUILD_BYTES && other >= own + BUILD_STEP_BYTES)
 }
 
 /// The platforms in the user's order, or else sorted.
@@ -83,8 +115,8 @@ fn demands_of(state: &State, user: &ImageUser) -> Vec<(Platform, Demand)> {
     allowed_nodes(state, &user.constraints).into_iter().filter_map(demand).collect()
 }
 
-/// The node that builds for a platform. The choice stays the same while the nodes do, because that
-/// node has the cache.
+/// The node that builds for a platform. The choice stays the same while that node has room, because
+/// it has the cache.
 fn site(state: &State, platform: &Platform) -> BuildSite {
     let nodes = state.nodes().map(|node| &**node);
     let is_of_kind = |node: &&Node| node.platform().is_some_and(|own| own.admits(platform));
@@ -92,7 +124,14 @@ fn site(state: &State, platform: &Platform) -> BuildSite {
     let is_up = |node: &Node| node.status.state == NodeState::Ready && !node.is_shutting_down();
     let able = nodes.iter().filter(|node| node.is_builder() && is_up(node));
     let best = able.min_by_key(|node| {
-        (node.disk_shortage().is_some(), !node.spec.labels.contains_key(BUILDER_LABEL), node.id)
+        let spare = room::spare(state, node.id).map_or(BUILD_BYTES, |it| it.min(BUILD_BYTES));
+        let steps = Reverse(spare.div_euclid(BUILD_STEP_BYTES));
+        (
+            node.disk_shortage().is_some(),
+            steps,
+            !node.spec.labels.contains_key(BUILDER_LABEL),
+            node.id,
+        )
     });
     if let Some(node) = best {
         return BuildSite::Node { id: node.id, name: node.display_name() };
@@ -212,6 +251,7 @@ fn shortened(all: &BTreeSet<String>) -> String {
 mod tests {
     use super::*;
     use shoal_model::command::{Command, Object, Outcome, StoreAction};
+    use shoal_model::readings::{MemoryReading, Readings};
     use shoal_model::{ClusterSpec, NodeDescription, NodeRole, Timestamp, testing};
 
     /// `arm64:M` is a manager of that architecture, `W` a worker, `B` a worker that builds, `D`
@@ -280,6 +320,30 @@ mod tests {
             let warnings = plan.warnings.concat();
             assert_eq!(warnings.is_empty(), warning.is_empty(), "{nodes}: {warnings}");
             assert!(warnings.contains(warning), "{nodes}: {warnings}");
+        }
+    }
+
+    #[test]
+    fn a_build_leaves_a_full_node_only_for_a_trusted_one_with_clearly_more_room() {
+        for (nodes, free_mib, leaves) in [
+            ("amd64:M amd64:M", [100, 600], true),
+            ("amd64:M amd64:W", [100, 600], false),
+            ("amd64:M amd64:M", [100, 300], false),
+            ("amd64:M amd64:B", [600, 1_000], false),
+        ] {
+            let mut readings = Readings::default();
+            for (mib, number) in free_mib.into_iter().zip(1..) {
+                let reading = MemoryReading { available_bytes: mib * MIB, ..Default::default() };
+                readings.nodes.insert(NodeId::from_bits(number), reading.into());
+            }
+            let state = cluster(nodes).with_readings(readings.into());
+            let wanted = WantedBuild { services: vec![ImageUser::default()], ..Default::default() };
+            let plan = plan_build(&state, NodeId::from_bits(1), &wanted);
+            assert_eq!(
+                [plan.parts.len(), plan.warnings.len()],
+                [usize::from(leaves); 2],
+                "{plan:?}"
+            );
         }
     }
 

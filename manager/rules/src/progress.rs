@@ -4,7 +4,7 @@ use super::judge::{ReleaseVerdict, unconfirmed_failures};
 use super::orchestrator::{missed_port, plan_service};
 use super::task::in_rotation;
 use super::volumes::nested;
-use super::{IdSource, Moment};
+use super::{IdSource, Moment, room};
 use shoal_model::control::{Phase, ServiceProgress, TaskFailure, VersionProgress};
 use shoal_model::ingress::TaskCounters;
 use shoal_model::netstate::STACK_LABEL;
@@ -62,6 +62,7 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
     let nested = nested::of(state, service).map(|found| {
         format!("{}. `shoal svc explain {}` has the way out", found.reason(), service.spec.name)
     });
+    let shortage = room::note_since(service, changed_at(state, service)).map(|it| it.text.clone());
     ServiceProgress {
         phase,
         desired,
@@ -72,8 +73,16 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
         last_failure: last_failure(state, service),
         versions: Vec::new(),
         canary_health: None,
-        warnings: nested.into_iter().chain(unconfirmed_failures(service)).collect(),
+        warnings: nested.into_iter().chain(unconfirmed_failures(service)).chain(shortage).collect(),
     }
+}
+
+/// When the service was last given a spec, or its stack was last deployed. What happened before is
+/// no news to a user who waits for that change.
+pub fn changed_at(state: &State, service: &Service) -> Timestamp {
+    let stack = service.stack().and_then(|name| state.stack_by_name(name));
+    let deployed = stack.map(|stack| stack.deployment.started_at);
+    deployed.unwrap_or_default().max(service.history.changed_at.unwrap_or(service.meta.created_at))
 }
 
 /// The stable version and the canary, with the sums of the `counters` of their tasks. Empty without

@@ -10,9 +10,9 @@ use shoal_model::spec::MountKind;
 use shoal_model::{
     NodeId, NodeRole, Service, ServiceId, ServiceMode, TaskId, TaskState, Timestamp,
 };
-use shoal_rules::Failure;
 use shoal_rules::service::written;
 use shoal_rules::task::serves;
+use shoal_rules::{Failure, room};
 use shoal_store::State;
 use shoal_transport::query::Nodes;
 use std::collections::BTreeMap;
@@ -31,6 +31,9 @@ const IMAGE_VOLUME_PROBLEM: &str = "autoscaling removes no replica, since that w
 
 const LOW_TARGET_PROBLEM: &str = "autoscaling adds no replica, since each task needs more memory than the target even \
     while it is idle: raise the target, or the limit or reservation that it is a share of";
+
+const NO_ROOM_PROBLEM: &str = "autoscaling adds no replica, since no node has the free memory for \
+    one: add memory or a node";
 
 /// The tasks of one node, each with the time since the end of its warm-up.
 type WarmTasks = BTreeMap<TaskId, Duration>;
@@ -79,6 +82,9 @@ pub(super) async fn run(
                 notes::tell(&context, id, NOTE, News::Problem(IMAGE_VOLUME_PROBLEM.to_owned()))
                     .await
             }
+            Some(scale) if scale.replicas > replicas && replicas >= settings.min => {
+                grow(&context, service, replicas, scale).await
+            }
             Some(scale) => write(&context, service, &scale).await,
             None if scaler.is_memory_target_too_low() => {
                 notes::tell(&context, id, NOTE, News::Problem(LOW_TARGET_PROBLEM.to_owned())).await
@@ -95,6 +101,33 @@ pub(super) async fn run(
             tracing::debug!(service_id = %id, err = %failure.error, "the autoscaler could not write");
         }
     }
+}
+
+/// Adds as many of the wanted replicas to the `present` ones as there is room for.
+async fn grow(
+    context: &Context,
+    service: &Service,
+    present: u64,
+    wanted: Scale,
+) -> Result<(), Failure> {
+    let state = context.gauge.measure(&context.store.view()).await;
+    let scale = match room::further_replicas(&state, service) {
+        Some(0) => {
+            let news = News::Problem(NO_ROOM_PROBLEM.to_owned());
+            return notes::tell(context, service.id, NOTE, news).await;
+        }
+        Some(further) if further < wanted.replicas - present => {
+            let replicas = present + further;
+            let reason = format!(
+                "scaled from {present} to {replicas}: the load asks for {}, but no node has the \
+                 free memory for more",
+                wanted.replicas
+            );
+            Scale { replicas, reason }
+        }
+        Some(_) | None => wanted,
+    };
+    write(context, service, &scale).await
 }
 
 fn unmeasured(replicas: u64, is_paused: bool) -> News {

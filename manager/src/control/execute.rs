@@ -19,6 +19,9 @@ impl Context {
         mut request: ControlRequest,
         repeated: bool,
     ) -> Result<Vec<ControlResponse>, Failure> {
+        let measured =
+            if looks_for_room(&request) { Some(self.gauge.measure(state).await) } else { None };
+        let state = measured.as_ref().unwrap_or(state);
         let call = Call { context: self, state, caller, access, credential, repeated };
         super::images::admit(call, &mut request).await?;
         let frames = match request {
@@ -152,4 +155,19 @@ impl Context {
         };
         Ok(frames)
     }
+}
+
+/// Whether the request chooses a node, or foretells such a choice.
+const fn looks_for_room(request: &ControlRequest) -> bool {
+    matches!(
+        request,
+        ControlRequest::PlanBuilds(_)
+            | ControlRequest::PlanChanges(_)
+            | ControlRequest::PlanDrain(_)
+            | ControlRequest::PlanNodeLoss(_)
+            | ControlRequest::PlanRebalance(_)
+            | ControlRequest::RebalanceServices(_)
+            | ControlRequest::ReplaceVolumeData(_)
+            | ControlRequest::RestoreVolumes(_)
+    )
 }

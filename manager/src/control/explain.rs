@@ -35,7 +35,8 @@ impl Handler for ExplainService {
         let Call { context, state, .. } = call;
         let service = state.service(id).ok_or_else(|| Failure::not_found("service", id))?;
         let mut explanation = explain(state, service, context.clock.now());
-        let placement = super::rebalance::explain(state, service, context.clock.now());
+        let placement =
+            super::rebalance::explain(&context.gauge.attach(state), service, context.clock.now());
         let routes = super::route::explain(state, service, &context.netfeeds.traffic());
         let score = context.judgements.scores.borrow().get(&id).copied();
         let requests = explain_requests(state, service, score, context.clock.now());
@@ -123,7 +124,8 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     if let Some(update) = update {
         summary = format!("{summary}\n{update}");
     }
-    for note in service.automation.notes() {
+    let shortage = shoal_rules::room::note_since(service, progress::changed_at(state, service));
+    for note in service.automation.notes().chain(shortage) {
         summary = format!("{summary}\n{} ({})", note.text, note.at.format("%Y-%m-%d %H:%M:%S UTC"));
     }
     let hosts: BTreeSet<_> =

@@ -306,6 +306,12 @@ fn judge(state: &State, declared: &Service, at_end: &Service, plan: &mut Service
     let is_nowhere = at_end.spec.mode == ServiceMode::Global
         && at_end.spec.schedule.is_none()
         && !tasks.any(|task| task.desired <= TaskState::Running);
+    let note = at_end
+        .automation
+        .room
+        .as_ref()
+        .filter(|_| at_end.automation.room != declared.automation.room);
+    plan.shortage = note.map(|note| note.text.clone());
     plan.waits_s =
         update.and_then(|update| Some(update.completed_at?.since(update.started_at).as_secs()));
     plan.obstacle = match update {

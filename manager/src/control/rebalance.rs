@@ -8,8 +8,8 @@ use crate::loops::scheduler::{cluster_of, request_of};
 use shoal_model::control::ServicePlan;
 use shoal_model::control::request::{PlanRebalance, RebalanceServices};
 use shoal_model::{Service, Timestamp};
-use shoal_rules::Failure;
 use shoal_rules::requests::rebalance::{chosen, requests};
+use shoal_rules::{Failure, room};
 use shoal_scheduler::{TaskRequest, unmet};
 use shoal_store::State;
 
@@ -61,6 +61,9 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
             (count, None) => format!("not met by {count} of the tasks"),
         };
         lines.push(format!("{relation}: {verdict}"));
+    }
+    if fixed.is_none() {
+        lines.extend(room::avoided(state, service));
     }
     let name = &service.spec.name;
     let moving =

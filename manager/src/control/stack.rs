@@ -244,7 +244,7 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     request.items.extend(log);
     let request = Arc::new(request);
     let context = call.context.clone();
-    let state = call.state.clone();
+    let state = context.gauge.measure(call.state).await;
     let tried = Arc::clone(&request);
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();

@@ -38,6 +38,7 @@ pub mod orchestrator;
 mod previews;
 pub mod reaper;
 pub(crate) mod rebalancer;
+mod room;
 pub mod scheduler;
 mod silence;
 mod slowdown;

@@ -7,7 +7,7 @@
 use super::silence::Silence;
 use crate::judgements::{Judgements, Subscription};
 use crate::runner::{FULL_PASS_PERIOD, Reconciler};
-use shoal_model::{Node, ServiceId};
+use shoal_model::{Node, ServiceId, TaskState};
 use shoal_rules::judge::{ReleaseVerdict, ReleaseVerdicts};
 use shoal_rules::orchestrator::plan_service;
 use shoal_rules::{IdSource, Moment, Pass};
@@ -82,6 +82,15 @@ impl Orchestrator {
 
 impl Reconciler for Orchestrator {
     const NAME: &'static str = "orchestrator";
+    const LOOKS_FOR_ROOM: bool = true;
+
+    fn is_about_to_start(&self, state: &State) -> bool {
+        let services = self.dirty.iter().filter_map(|id| state.service(*id));
+        services
+            .filter(|service| service.starts_first())
+            .flat_map(|service| state.tasks_by_service(service.id))
+            .any(|task| task.desired == TaskState::Ready && task.status.state == TaskState::Ready)
+    }
 
     fn wakeup(&mut self) -> impl Future<Output = ()> + Send {
         self.verdicts.changed()

@@ -1,6 +1,7 @@
 //! Gives pending tasks their nodes, or the reasons why they have none.
 
 use super::rebalancer::Rebalancer;
+use super::room::{against_move, notes, return_to_old_nodes};
 use super::silence::Silence;
 use super::ties::Ties;
 use super::volume_waits::{self, RemovedWriters};
@@ -15,7 +16,7 @@ use shoal_rules::allocator::{Addresses, AllocationError};
 use shoal_rules::host_paths::survey;
 use shoal_rules::task::is_on_down_node;
 use shoal_rules::together::tie_of;
-use shoal_rules::{IdSource, Moment, Pass, home};
+use shoal_rules::{IdSource, Moment, Pass, home, room};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
 use shoal_store::{
     Change, Entity, State, check_affinities, check_paths, holds_node, is_followed, last_node,
@@ -116,7 +117,8 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
             continue;
         };
         let refusal = volume_waits::on_node(state, &prepared, task, node_id)
-            .or_else(|| volume_waits::beside_one_writer(state, &writers, task, node_id));
+            .or_else(|| volume_waits::beside_one_writer(state, &writers, task, node_id))
+            .or_else(|| against_move(state, cluster, task, node_id));
         if let Some(refusal) = refusal {
             cluster.upsert_task(task);
             unplaced.push((task_id, vec![refusal]));
@@ -149,6 +151,7 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
         .filter_map(|(task_id, refusals)| refuse(state, task_id, refusals, now));
     // Leases come first: an entry that holds an assignment, or one before it, holds its lease.
     pass.actions = addresses.into_actions();
+    pass.actions.extend(notes(state, cluster, &assigned, now));
     pass.actions.extend(assigned);
     pass.actions
         .extend(prepared.into_iter().map(|it| StoreAction::Create(Object::Volume(Box::new(it)))));
@@ -219,6 +222,7 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     let mut beside = Vec::new();
     let mut others = Vec::new();
     let mut stranded = Vec::new();
+    cluster.memory = room::budget(state);
     let mut ties = Ties::new(state, now);
     ties.keep_room(cluster);
     for task in waiting {
@@ -235,8 +239,10 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     let mut plan = Plan::default();
     let mut place = |cluster: &mut Cluster, requests: &[TaskRequest]| {
         // A task that its home refuses is placed like any other.
-        plan.placements.extend(schedule(cluster, &at_home(state, requests), now).placements);
-        let part = schedule(cluster, requests, now);
+        let at_home = at_home(state, cluster, requests);
+        plan.placements.extend(schedule(cluster, &at_home, now).placements);
+        let mut part = schedule(cluster, requests, now);
+        return_to_old_nodes(state, cluster, requests, &mut part.placements, now);
         plan.placements.extend(part.placements);
         plan.unplaced.extend(part.unplaced);
     };
@@ -248,6 +254,9 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     // An old task counts as leaving for its own successor only.
     for (request, old) in beside {
         cluster.upsert_task(&Task { desired: TaskState::Shutdown, ..old.clone() });
+        if let Some(node_id) = old.node_id {
+            cluster.memory.credit(node_id, room::need(state, old.service_id));
+        }
         place(cluster, &[request]);
         cluster.upsert_task(old);
     }
@@ -263,11 +272,15 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     plan
 }
 
-/// The requests of the tasks that have a [`home`], each for that node alone.
-fn at_home(state: &State, requests: &[TaskRequest]) -> Vec<TaskRequest> {
+/// The requests of the tasks that have a [`home`], each for that node alone. Only data holds a task
+/// to a home without room.
+fn at_home(state: &State, cluster: &Cluster, requests: &[TaskRequest]) -> Vec<TaskRequest> {
     let free = requests.iter().filter(|request| request.node_id.is_none());
     let pinned = free.filter_map(|request| {
-        let home = home::of(state, state.task(request.task_id)?)?;
+        let task = state.task(request.task_id)?;
+        let home = home::of(state, task).filter(|id| {
+            cluster.memory.lack(task.service_id, *id) == 0 || home::has_data(state, task, *id)
+        })?;
         Some(TaskRequest { node_id: Some(home), ..request.clone() })
     });
     pinned.collect()
@@ -414,6 +427,11 @@ fn group_matters(change: &Change, state: &State) -> bool {
 
 impl Reconciler for SchedulerLoop {
     const NAME: &'static str = "scheduler";
+    const LOOKS_FOR_ROOM: bool = true;
+
+    fn is_about_to_start(&self, state: &State) -> bool {
+        self.relevant && state.tasks_unassigned().next().is_some()
+    }
 
     fn reset(&mut self, state: &State) {
         self.cluster = cluster_of(state);

@@ -5,9 +5,9 @@
 //! releases later. It is only in the scheduler's view, and only during one pass.
 
 use shoal_model::{NodeId, ServiceId, Task, TaskId, TaskSpec, Timestamp};
-use shoal_rules::home;
 use shoal_rules::project_copies::placement;
 use shoal_rules::together::{Group, Groups, Needs};
+use shoal_rules::{home, room};
 use shoal_scheduler::{Cluster, TaskRequest, Tie, schedule};
 use shoal_store::State;
 use std::collections::BTreeMap;
@@ -64,9 +64,13 @@ impl<'a> Ties<'a> {
             let node_id = members.find_map(|member| home::of(state, member)).or_else(|| {
                 group.members.iter().find_map(|it| placement::written_node(state, &it.spec.task))
             });
+            let services = group.members.iter().filter_map(|member| member.service);
+            let need = services.map(|service| room::need(state, service.id)).sum();
+            cluster.memory.set_need(ServiceId::MAX, need);
             let at_home =
                 node_id.and_then(|_| self.place(cluster, TaskRequest { node_id, ..whole.clone() }));
             let chosen = at_home.or_else(|| self.place(cluster, whole)).or(only);
+            cluster.memory.set_need(ServiceId::MAX, 0);
             if chosen.is_none() && !tie.nodes.is_empty() {
                 tie.reason.push_str(", but none has room for all now");
             }

@@ -39,6 +39,14 @@ pub(crate) trait Reconciler: Send + 'static {
     /// Whether each pass must be committed as one entry, which is never split.
     const IS_ATOMIC: bool = false;
 
+    /// Whether its decisions look for room, so that its views need [`State::readings`].
+    const LOOKS_FOR_ROOM: bool = false;
+
+    /// Whether the next pass may start a task, and so should wait a moment for fresh readings.
+    fn is_about_to_start(&self, _state: &State) -> bool {
+        false
+    }
+
     /// The user in whose name the last atomic pass writes.
     fn author(&self) -> Option<Arc<Author>> {
         None
@@ -89,7 +97,7 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
     let mut refused_batches = 0;
     let mut full_pass_at = started + FULL_PASS_PERIOD;
     loop {
-        let state = context.store.view();
+        let state = view::<R>(context);
         let elapsed = started.elapsed() + context.clock.skipped().saturating_sub(skipped);
         let now = Moment::read(&mut clock, context.clock.now(), elapsed);
         // The loop's alarms were computed from the old time.
@@ -146,6 +154,11 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
     }
 }
 
+fn view<R: Reconciler>(context: &Context) -> Arc<State> {
+    let state = context.store.view();
+    if R::LOOKS_FOR_ROOM { Arc::new(context.gauge.attach(&state)) } else { state }
+}
+
 /// Commits an empty entry. Earlier proposals have then taken effect or never will, so the next plan
 /// does not duplicate them. Returns false if this manager has stopped.
 async fn settle(context: &Context) -> bool {
@@ -185,21 +198,36 @@ async fn wait<R: Reconciler>(
             () = reconciler.wakeup() => None,
         };
         let is_woken = first.is_none();
-        for item in first.into_iter().chain(std::iter::from_fn(|| watcher.try_next())) {
-            let WatchItem::Changes(batch) = item else {
-                news.has_missed = true;
-                continue;
-            };
-            let state = context.store.view();
-            for change in &batch.changes {
-                if !reconciler.ignores(change, &state) {
-                    reconciler.note(change, &state);
-                    news.count += 1;
-                }
-            }
-        }
+        note_queue(context, first, watcher, reconciler, &mut news);
         if is_woken || news.has_missed || news.count > 0 {
+            let state = context.store.view();
+            if reconciler.is_about_to_start(&state) && context.gauge.refresh(&state).await {
+                note_queue(context, None, watcher, reconciler, &mut news);
+            }
             return Some(news);
+        }
+    }
+}
+
+/// Notes `first`, and all that is in the queue behind it.
+fn note_queue<R: Reconciler>(
+    context: &Context,
+    first: Option<WatchItem>,
+    watcher: &mut Watcher,
+    reconciler: &mut R,
+    news: &mut News,
+) {
+    for item in first.into_iter().chain(std::iter::from_fn(|| watcher.try_next())) {
+        let WatchItem::Changes(batch) = item else {
+            news.has_missed = true;
+            continue;
+        };
+        let state = context.store.view();
+        for change in &batch.changes {
+            if !reconciler.ignores(change, &state) {
+                reconciler.note(change, &state);
+                news.count += 1;
+            }
         }
     }
 }

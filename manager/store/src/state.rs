@@ -7,6 +7,7 @@ use imbl::OrdSet;
 use shoal_model::cluster::{ClusterSpec, Heartbeats, SLOWDOWN_MAX};
 use shoal_model::command::ObjectKey;
 use shoal_model::node::KeyDigest;
+use shoal_model::readings::Readings;
 use shoal_model::spec::Protocol;
 use shoal_model::volume::SlotKey;
 use shoal_model::{
@@ -23,6 +24,8 @@ pub struct State {
     pub(crate) feature_level: u32,
     pub(crate) tables: Tables,
     pub(crate) indexes: Indexes,
+    /// Empty in the store itself. See [`Self::with_readings`].
+    pub(crate) readings: Arc<Readings>,
 }
 
 /// Connects a kind to its table.
@@ -113,6 +116,18 @@ impl State {
             state.put(entity);
         }
         state
+    }
+
+    /// A copy for a decision that looks for room. The readings are one manager's own, so they are
+    /// in no entry and no snapshot, and `apply` never looks at them.
+    #[must_use]
+    pub fn with_readings(&self, readings: Arc<Readings>) -> Self {
+        Self { readings, ..self.clone() }
+    }
+
+    /// What was measured on the nodes, if this view was made by [`Self::with_readings`].
+    pub fn readings(&self) -> &Readings {
+        &self.readings
     }
 
     /// Index of the last entry that was applied.

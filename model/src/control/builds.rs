@@ -27,7 +27,8 @@ pub struct ImageUser {
 pub struct BuildPlan {
     /// Empty if no platform was named, and only that of the asking node is needed.
     pub parts: Vec<BuildPart>,
-    /// One for each platform that is left out, with the way to get it.
+    /// One for each platform that is left out, with the way to get it, and one if the build leaves
+    /// the asking node for lack of memory.
     pub warnings: Vec<String>,
 }
 

@@ -41,6 +41,9 @@ pub struct ServicePlan {
     /// How the service is updated after the change, if it has a route.
     #[serde(default, with = "Added::<9, 226>")]
     pub rules: Option<crate::route_defaults::Rules>,
+    /// What is done about a new task for which no node has the memory.
+    #[serde(default, with = "Added::<10, 421>")]
+    pub shortage: Option<String>,
 }
 
 /// A route of Traefik's labels that appears, changes or goes.

@@ -18,6 +18,7 @@ mod ingress;
 mod json;
 mod log_reader;
 mod log_stream;
+mod memory;
 mod paths;
 mod prune;
 pub mod questions;

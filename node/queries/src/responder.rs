@@ -2,6 +2,7 @@
 
 use crate::ingress::{self, OwnProxy};
 use crate::json::{self, ResourcesRequest};
+use crate::memory;
 use crate::questions::{
     CheckNetwork, FindMissingPaths, ListBackups, ReadAudit, ReadAuditState, ReadRequestHistory,
     ReadUsage, TEXT_LENGTH_MAX,
@@ -21,6 +22,7 @@ use shoal_model::floating::HoldAddresses;
 use shoal_model::host_path::InspectPaths;
 use shoal_model::ingress_check::{CheckIngress, CheckProxy, ConnectToIngress};
 use shoal_model::project_files::FindWrittenCopies;
+use shoal_model::readings::ReadMemory;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_overlay_net::{FloatingHandle, NodeNetCheck};
 use shoal_spawn::AbortOnDropHandle;
@@ -60,20 +62,17 @@ impl OwnNode for Responder {
     fn serve(&self, method: Method, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
         let engine = &self.storage.engine;
         match method {
-            Method::NetCheck => Box::pin(answer::<CheckNetwork>(stream, async move |()| {
-                let mut check = net_check(engine).await?;
-                let port = access_port::current(&self.access_port.subscribe()).await;
-                check.firewall_warnings.extend(port.firewall);
-                check.firewall_warnings.extend(
-                    port.problem.map(|problem| format!("the access port is not served: {problem}")),
-                );
-                Ok(check)
-            })),
+            Method::NetCheck => {
+                Box::pin(answer::<CheckNetwork>(stream, async move |()| self.check_network().await))
+            }
             Method::Usage => Box::pin(answer::<ReadUsage>(stream, async move |()| {
                 Ok(json::write(&usage::read(engine).await?))
             })),
             Method::TaskLoads => Box::pin(answer::<ReadTaskLoads>(stream, async move |tasks| {
                 Ok(usage::task_loads(&self.usage, &tasks))
+            })),
+            Method::Memory => Box::pin(answer::<ReadMemory>(stream, async move |()| {
+                memory::read(engine, &self.usage).await
             })),
             Method::MissingPaths => Box::pin(answer::<FindMissingPaths>(stream, missing_paths)),
             Method::InspectPaths => Box::pin(answer::<InspectPaths>(stream, async move |asked| {
@@ -131,6 +130,16 @@ impl OwnNode for Responder {
 }
 
 impl Responder {
+    async fn check_network(&self) -> Result<NodeNetCheck, RpcError> {
+        let mut check = net_check(&self.storage.engine).await?;
+        let port = access_port::current(&self.access_port.subscribe()).await;
+        check.firewall_warnings.extend(port.firewall);
+        check.firewall_warnings.extend(
+            port.problem.map(|problem| format!("the access port is not served: {problem}")),
+        );
+        Ok(check)
+    }
+
     async fn serve_docker(&self, mut stream: RpcStream) -> Result<(), StreamError> {
         let Some(request) = stream.recv::<String>().await? else { return Ok(()) };
         let work = docker::serve(self.storage.engine.clone(), request);

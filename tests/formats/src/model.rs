@@ -34,6 +34,7 @@ const MESSAGES: &[Message] = &[
     message::<rpc::RpcError>("RpcError"),
     message::<reach::ReachRequest>("ReachRequest"),
     message::<automation::TaskLoad>("TaskLoad"),
+    message::<shoal_model::readings::MemoryReading>("MemoryReading"),
     message::<images::ImageRequest>("ImageRequest"),
     message::<images::HeldImage>("HeldImage"),
     message::<images::NameClaims>("NameClaims"),

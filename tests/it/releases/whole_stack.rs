@@ -7,6 +7,11 @@ mod ci {
     use super::*;
 
     #[test]
+    fn root_a_release_on_one_small_server_spares_the_database() {
+        with_cluster(1, 0, async |test| tell(test, "releases/room", &[]).await);
+    }
+
+    #[test]
     fn root_deploy_finds_the_project_names_its_releases_and_says_only_what_changes() {
         with_cluster(1, 1, async |test| tell(test, "releases/deploy", &[]).await);
     }

@@ -152,6 +152,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::Resources => {
             vec![frames!(r#"{"Prune":{"request":{"AllImages":true},"author":""}}"#)]
         }
+        Method::Memory => vec![frames!(())],
         Method::TaskLoads => vec![frames!(vec![TaskId::from_bits(1)])],
         Method::MissingPaths => vec![frames!(vec!["/etc/shadow"])],
         Method::InspectPaths => vec![frames!((vec!["/etc/shadow"], false))],

@@ -104,9 +104,14 @@ export function costs(loss: V1["NodeLoss"]): Cost[] {
     ...state("bad", "no leader"),
     text: `${cause}, so nothing could be deployed, and no lost task would be replaced.`,
   };
+  const shortages = loss.Services.filter((it) => it.Shortage).map(({ Name }) => ({
+    ...state("warn", "short of memory"),
+    text: `\`${Name}\` would start on a node with too little free memory.`,
+  }));
   return [
     ...loss.Volumes.map(volumeCost),
     ...loss.Services.flatMap(serviceCost),
+    ...shortages,
     ...(loss.KeepsQuorum ? [] : [quorum]),
   ].sort((a, b) => urgency(a) - urgency(b));
 }

@@ -65,9 +65,11 @@ fn service(plan: &ServicePlan) -> Option<String> {
         (true, true, true) => "loses all replicas, and only some start again",
         (true, true, false) => "loses all replicas until they have started elsewhere",
         (false, _, true) => "stays short of replicas",
+        (false, _, false) if plan.shortage.is_some() => "gets its replicas back",
         (false, _, false) => return None,
     };
-    Some(format!("service {} {fate}", plan.name))
+    let risk = if plan.shortage.is_some() { ", but with TOO LITTLE MEMORY" } else { "" };
+    Some(format!("service {} {fate}{risk}", plan.name))
 }
 
 fn volume(volume: &LostVolume, now: Timestamp) -> String {

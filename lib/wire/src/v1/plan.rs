@@ -74,6 +74,9 @@ pub struct ServicePlan {
     /// How the service is updated. Null unless it has a route.
     #[serde(default)]
     pub update_rules: Option<UpdateRules>,
+    /// What is done about a new task for which no node has the memory, by the last measurements.
+    #[serde(default)]
+    pub shortage: Option<String>,
 }
 
 /// What happens to a service.

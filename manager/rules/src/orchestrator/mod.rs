@@ -11,6 +11,7 @@ mod global;
 mod inputs;
 mod job;
 mod new_task;
+mod overlap;
 mod oversized;
 mod places;
 mod ports;

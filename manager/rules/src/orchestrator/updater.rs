@@ -11,11 +11,13 @@
 use super::deadline;
 use super::inputs::{Inputs, is_wanted};
 use super::new_task::TaskFactory;
+use super::overlap::{self, Overlap};
 use super::places::{end, is_current, is_live, probation_left};
 use super::progress::{Progress, Stage, Step};
 use super::restart::{RestartDecision, judge};
 use crate::access::Later;
 use crate::allocator::{self, AllocationError};
+use crate::room::Compromise;
 use crate::volumes::protection::for_rollback;
 use crate::{Moment, Pass, rollback, validate};
 use shoal_model::command::{Object, StoreAction};
@@ -144,7 +146,7 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     // batch's spare room.
     let batch = if inputs.service.starts_first() { room } else { at_once };
     let mut ahead = batch.saturating_sub(queued);
-    room = switch_over(progress, room, pass);
+    room = switch_over(inputs, progress, room, pass);
     for step in progress.at(&[Stage::Outdated]) {
         let mut placed = progress.placed(step);
         if placed.any(|task| is_live(task) && task.status.state == TaskState::Running) {
@@ -161,18 +163,33 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
 }
 
 /// Lets at most `room` waiting successors take over. Returns the room that is left.
-fn switch_over(progress: &Progress<'_>, mut room: usize, pass: &mut Pass) -> usize {
+fn switch_over(
+    inputs: &Inputs<'_>,
+    progress: &Progress<'_>,
+    mut room: usize,
+    pass: &mut Pass,
+) -> usize {
     let last_good = progress.last_good();
     // A place that holds two tasks is about to free the room of one.
     let is_doubled = |step| progress.starts_first(step) && progress.placed(step).count() > 1;
     let room_comes =
         progress.steps.iter().filter(|step| step.stage != Stage::Failed).any(is_doubled);
+    let mut note = None;
     for step in progress.at(&[Stage::Prepared, Stage::Cramped, Stage::Overlapping]) {
         if step.stage == Stage::Prepared && progress.starts_first(step) {
-            if let Some(new) = step.new.filter(|_| take(&mut room)) {
-                let desired = TaskState::Running;
-                pass.actions.push(StoreAction::SetDesired { task_id: new.id, desired });
+            let Some(new) = step.new.filter(|_| room > 0) else { continue };
+            let overlap = overlap::of(inputs, new);
+            match overlap {
+                Overlap::Later => pass.wake_after(overlap::LOOK_PERIOD),
+                Overlap::Lacks(Compromise::StopsFirst) if Some(step.place) == last_good => continue,
+                Overlap::Lacks(Compromise::StopsFirst) => stop_old(step, pass),
+                Overlap::Fits | Overlap::Lacks(Compromise::StartsFirst | Compromise::Starts) => {
+                    let desired = TaskState::Running;
+                    pass.actions.push(StoreAction::SetDesired { task_id: new.id, desired });
+                }
             }
+            room -= usize::from(overlap != Overlap::Later);
+            note = note.or_else(|| overlap::note(inputs, new, overlap));
             continue;
         }
         let waits = Some(step.place) == last_good || (step.stage == Stage::Cramped && room_comes);
@@ -180,6 +197,7 @@ fn switch_over(progress: &Progress<'_>, mut room: usize, pass: &mut Pass) -> usi
             stop_old(step, pass);
         }
     }
+    pass.actions.extend(note);
     room
 }
 

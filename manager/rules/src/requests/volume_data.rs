@@ -8,7 +8,7 @@ use crate::volumes::placement::{
 };
 use crate::volumes::restore::{SplitsGroup, check_alone};
 use crate::volumes::{failover, stamps};
-use crate::{Failure, IdSource, validate};
+use crate::{Failure, IdSource, room, validate};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{ReplaceVolumeData, RestoreNewVolume};
 use shoal_model::rpc::ErrorCode;
@@ -315,7 +315,8 @@ fn choose_target(
             company(companions, node.id),
             copy_rank,
         );
-        (Reverse(fit), lacks_programs, rank(state, companions, node))
+        let is_full = !room::fits_users(state, companions.iter().copied().chain([volume]), node.id);
+        (Reverse(fit), lacks_programs, is_full, rank(state, companions, node))
     });
     best.map(|node| node.id).ok_or_else(|| ReplaceError::NoNode {
         reasons: summary(nodes.iter().filter_map(|node| check(node).err())),

@@ -6,6 +6,7 @@
 use super::changes::{backup_as_of, operation};
 use super::placement::{REASONS_MAX, UnfitNode, check_storage, check_tasks, mates};
 use super::{group, stamps, standby_images};
+use crate::room;
 use shoal_model::cluster::Heartbeats;
 use shoal_model::error::{ReportedError, escaped};
 use shoal_model::sentence;
@@ -369,7 +370,11 @@ pub fn automatic<'a>(
             Err(reason) => reasons.push(reason),
         }
     }
-    let best = usable.into_iter().max_by_key(|failover| (failover.as_of(), failover.target));
+    let best = usable.into_iter().max_by_key(|failover| {
+        // No written data is given up for an estimate, so room only decides among equal copies.
+        let volumes = failover.parts.iter().map(|part| part.volume);
+        (failover.as_of(), room::fits_users(state, volumes, failover.target), failover.target)
+    });
     best.ok_or(if reasons.is_empty() {
         NoFailover::NoWholeCopy
     } else {

@@ -3,7 +3,7 @@
 use super::commands::{self, HeldCommand, Hook};
 use super::group;
 use super::placement::{UnfitNode, summary};
-use crate::task_files;
+use crate::{room, task_files};
 use shoal_model::volume::Layout;
 use shoal_model::volume::feed::{RehearsalOrder, RehearsalPart};
 use shoal_model::volume::programs::check_programs;
@@ -68,8 +68,8 @@ impl<'a> Setup<'a> {
         Ok(Self { command, service, task, volumes, parts })
     }
 
-    /// The next node to ask, or why there is none. The holder comes last, as its tasks need its
-    /// disk and its processors.
+    /// The next node to ask, or why there is none. Of the nodes with room, the holder comes last,
+    /// as its tasks need its disk and its processors.
     pub fn next_node(
         &self,
         state: &State,
@@ -92,7 +92,15 @@ impl<'a> Setup<'a> {
                 concerning().filter(|other| other.status.rehearsals.node_id() == Some(node.id));
             // A node with a copy has the data anyway, and a manager the credentials.
             let is_trusted = has_copy || node.manager.is_some();
-            (is_holder(node.id), Reverse(is_trusted), busy.count(), concerning().count(), node.id)
+            let is_full = !room::fits(state, self.service.id, node.id);
+            (
+                is_full,
+                is_holder(node.id),
+                Reverse(is_trusted),
+                busy.count(),
+                concerning().count(),
+                node.id,
+            )
         });
         best.map(|node| node.id).ok_or_else(|| {
             // The holder's reason is the last, and says the most.

@@ -2,6 +2,7 @@
 
 use super::placement::{UnfitNode, check_storage, check_tasks, companions, mates, rank, summary};
 use super::restore::{Part, Plan};
+use crate::room;
 use crate::together::Groups;
 use shoal_model::volume::programs::check_programs;
 use shoal_model::{Availability, Node, NodeId, Volume};
@@ -46,7 +47,8 @@ pub fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, NoNode> {
         let is_allowed = claimants.all(|(_, task)| check_properties(task, node).is_ok());
         let fit =
             (company, !is_drained, is_allowed, is_successor, runs_tasks && node.takes_tasks());
-        (Reverse(fit), rank(state, &others, node))
+        let is_full = !room::fits_users(state, volumes.iter().copied(), node.id);
+        (Reverse(fit), is_full, rank(state, &others, node))
     });
     best.map(|node| node.id).ok_or_else(|| NoNode {
         reasons: summary(ready.iter().filter_map(|node| check(node).err())),

@@ -19,6 +19,7 @@ mod oversized;
 mod placement;
 mod previews;
 mod project_copies;
+mod room;
 mod route_defaults;
 mod running;
 mod scripts;

@@ -6,6 +6,7 @@ use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{DataSource, Layout};
 use shoal_model::{Availability, Node, NodeId, Service, Volume};
 use shoal_rules::Pass;
+use shoal_rules::room;
 use shoal_rules::task::placement_admits;
 use shoal_rules::together::Groups;
 use shoal_rules::volumes::changes::operation;
@@ -132,10 +133,11 @@ fn choose(
             free.map(|node| (node, check_new(inputs, volume, node))).partition(|it| it.1.is_ok());
         let others = companions(inputs.state, volume);
         able.sort_by_cached_key(|(node, _)| {
-            // After a failover the backups have to go on there.
+            // After a failover the tasks and the backups have to go on there.
             let mut all = others.iter().copied().chain([&*volume]);
+            let is_full = !room::fits_users(inputs.state, all.clone(), node.id);
             let ends_backups = all.any(|member| lacks_programs(member, &DataSource::Copy, node));
-            (!meeting.contains(&node.id), ends_backups, rank(inputs.state, &others, node))
+            (!meeting.contains(&node.id), ends_backups, is_full, rank(inputs.state, &others, node))
         });
         let new = able.iter().map(|(node, _)| StandbyCopy {
             node_id: node.id,

@@ -166,6 +166,7 @@ fn log_operation(before: &Volume, after: &Volume) {
 
 impl Reconciler for VolumeLoop {
     const NAME: &'static str = "volumes";
+    const LOOKS_FOR_ROOM: bool = true;
 
     async fn wakeup(&mut self) {
         self.feeds.reports_changed().await;

@@ -143,6 +143,7 @@ pub(super) fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned:
         next_run: plan.next_run.map(rfc3339),
         starts_run: plan.starts_run,
         obstacle: plan.obstacle,
+        shortage: plan.shortage,
         unfinished: plan.unfinished,
         update_rules: plan.rules.map(crate::convert::service::write_rules),
     }

@@ -1,0 +1,164 @@
+//! Asks the nodes about their memory, for the decisions of [`shoal_rules::room`]. It stores
+//! nothing.
+//!
+//! The leader asks just before it decides. Every manager also asks from time to time, because a
+//! node that has died can't say what its tasks need, and it may have been the leader.
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use shoal_model::query::NodeQuery as _;
+use shoal_model::readings::{MemoryReading, ReadMemory, Readings};
+use shoal_model::{Node, NodeId, Task, TaskState, level};
+use shoal_rules::room;
+use shoal_store::{Change, Entity, State, Store, WatchItem};
+use shoal_transport::query::Nodes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// A decision takes a reading of this age for the present one.
+const FRESH_FOR: Duration = Duration::from_secs(1);
+
+/// How long a decision waits for a node. It then goes by that node's last reading.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// No decision waits for a node that has failed to answer within this time.
+const SILENT_FOR: Duration = Duration::from_secs(10);
+
+/// The pauses between the rounds that follow a new task until it has warmed up.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const NEXT_PAUSES_S: [u64; 3] = [4, 10, 20];
+
+/// This pause is long, so that the connections to idle nodes are closed for most of the time.
+const IDLE_PAUSE: Duration = Duration::from_secs(600);
+
+/// The most nodes of one round. In a larger cluster they take turns.
+const NODES_AT_ONCE_MAX: usize = 64;
+
+/// This manager's readings. Clones share them. The default one asks nobody.
+#[derive(Clone, Default)]
+pub struct Gauge {
+    nodes: Option<Nodes>,
+    known: Arc<Mutex<Known>>,
+    /// Held during a refresh, so that many requests at once cause only one.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Default)]
+struct Known {
+    readings: Arc<Readings>,
+    /// From when a decision asks each node again.
+    due_at: BTreeMap<NodeId, Instant>,
+}
+
+impl Gauge {
+    pub(crate) fn new(nodes: Option<Nodes>) -> Self {
+        Self { nodes, ..Self::default() }
+    }
+
+    /// `state` with the last readings.
+    pub(crate) fn attach(&self, state: &State) -> State {
+        state.with_readings(Arc::clone(&self.known.lock().readings))
+    }
+
+    /// `state` with readings that are fresh enough for a decision.
+    pub(crate) async fn measure(&self, state: &State) -> State {
+        self.refresh(state).await;
+        self.attach(state)
+    }
+
+    /// Asks the nodes that may be short of room. Returns whether there were any.
+    pub(crate) fn refresh<'a>(&'a self, state: &'a State) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let now = Instant::now();
+            let is_due = move |known: &Known, id: NodeId| {
+                known.due_at.get(&id).is_none_or(|at| *at <= now)
+                    && !known.readings.nodes.get(&id).is_some_and(|it| room::has_plenty(it))
+            };
+            if self.choose(state, is_due).is_empty() {
+                return false;
+            }
+            if let Ok(_turn) = timeout(WAIT_MAX, self.turn.lock()).await {
+                self.ask(state, self.choose(state, is_due), WAIT_MAX).await;
+            }
+            true
+        })
+    }
+
+    /// Makes the rounds, until the future is dropped.
+    pub(crate) async fn run(self, store: Store) {
+        let mut watcher = store.watch();
+        let mut pauses = NEXT_PAUSES_S.into_iter();
+        let mut round_at = Instant::now() + FIRST_PAUSE;
+        loop {
+            tokio::select! {
+                () = sleep_until(round_at) => {
+                    let state = store.view();
+                    let all = self.choose(&state, |_, _| true);
+                    self.ask(&state, all, ReadMemory.deadline()).await;
+                    let pause = pauses.next().map_or(IDLE_PAUSE, Duration::from_secs);
+                    round_at = Instant::now() + pause;
+                }
+                item = watcher.next() => match item {
+                    None => return,
+                    Some(WatchItem::Changes(batch)) if !batch.changes.iter().any(is_start) => {}
+                    Some(_) => {
+                        pauses = NEXT_PAUSES_S.into_iter();
+                        round_at = round_at.min(Instant::now() + FIRST_PAUSE);
+                    }
+                },
+            }
+        }
+    }
+
+    /// The nodes of one round: of those that are due, the ones that have waited longest.
+    fn choose(&self, state: &State, is_due: impl Fn(&Known, NodeId) -> bool) -> Vec<NodeId> {
+        if self.nodes.is_none() {
+            return Vec::new();
+        }
+        let known = self.known.lock();
+        let able = state.nodes().filter(|node| can_answer(node)).map(|node| node.id);
+        let mut due: Vec<_> = able.filter(|id| is_due(&known, *id)).collect();
+        due.sort_by_key(|id| known.due_at.get(id).copied());
+        due.truncate(NODES_AT_ONCE_MAX);
+        due
+    }
+
+    async fn ask(&self, state: &State, ids: Vec<NodeId>, wait: Duration) {
+        let Some(nodes) = &self.nodes else { return };
+        let mut asked = Vec::new();
+        for id in ids {
+            let question = async move {
+                let answer = timeout(wait, nodes.ask(Some(id), &ReadMemory)).await;
+                self.record(id, answer.ok().and_then(Result::ok));
+            };
+            asked.push(question.boxed());
+        }
+        join_all(asked).await;
+        let mut known = self.known.lock();
+        known.due_at.retain(|id, _| state.node(*id).is_some());
+        room::learn(state, Arc::make_mut(&mut known.readings));
+    }
+
+    fn record(&self, id: NodeId, answer: Option<MemoryReading>) {
+        let mut known = self.known.lock();
+        let pause = if answer.is_some() { FRESH_FOR } else { SILENT_FOR };
+        known.due_at.insert(id, Instant::now() + pause);
+        Arc::make_mut(&mut known.readings).nodes.extend(answer.map(|it| (id, Arc::new(it))));
+    }
+}
+
+fn can_answer(node: &Node) -> bool {
+    !node.is_down()
+        && node.description.as_ref().is_some_and(|it| it.feature_level_max >= level::V0_3)
+}
+
+fn is_start(change: &Change) -> bool {
+    let runs = |task: &Task| task.status.state == TaskState::Running;
+    match (&change.before, &change.after) {
+        (Some(Entity::Task(old)), Some(Entity::Task(new))) => runs(new) && !runs(old),
+        _ => false,
+    }
+}

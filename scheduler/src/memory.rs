@@ -1,0 +1,61 @@
+//! The measured memory of nodes and services. It only ranks nodes, and never refuses one.
+
+use crate::request::TaskRequest;
+use shoal_model::{NodeId, ServiceId, TaskId};
+use std::collections::BTreeMap;
+
+/// The memory that one pass of placement hands out, in bytes.
+#[derive(Debug, Clone, Default)]
+pub struct MemoryBudget {
+    /// A node that is not listed has room for everything.
+    spare: BTreeMap<NodeId, i64>,
+    needs: BTreeMap<ServiceId, i64>,
+    /// What each placement has taken, in case it is taken back.
+    taken: BTreeMap<TaskId, (NodeId, i64)>,
+}
+
+impl MemoryBudget {
+    /// A budget of what each node can spare, which may be negative.
+    pub fn new(spare: BTreeMap<NodeId, i64>) -> Self {
+        Self { spare, ..Self::default() }
+    }
+
+    /// Sets what each further task of the service takes.
+    pub fn set_need(&mut self, service_id: ServiceId, bytes: i64) {
+        self.needs.insert(service_id, bytes);
+    }
+
+    /// Adds to what the node can spare.
+    pub fn credit(&mut self, node_id: NodeId, bytes: i64) {
+        self.spare.entry(node_id).and_modify(|spare| *spare = spare.saturating_add(bytes));
+    }
+
+    /// Whether the node has been given more than it can spare.
+    pub fn is_overdrawn(&self, node_id: NodeId) -> bool {
+        self.spare.get(&node_id).is_some_and(|spare| *spare < 0)
+    }
+
+    /// What the node lacks for one more task of the service. Zero if it has room.
+    pub fn lack(&self, service_id: ServiceId, node_id: NodeId) -> i64 {
+        let spare = self.spare.get(&node_id);
+        spare.map_or(0, |spare| self.need(service_id).saturating_sub(*spare).max(0))
+    }
+
+    pub(crate) fn take(&mut self, request: &TaskRequest, node_id: NodeId) {
+        let need = self.need(request.service_id);
+        if need > 0 {
+            self.credit(node_id, -need);
+            self.taken.insert(request.task_id, (node_id, need));
+        }
+    }
+
+    pub(crate) fn give_back(&mut self, task_id: TaskId) {
+        if let Some((node_id, need)) = self.taken.remove(&task_id) {
+            self.credit(node_id, need);
+        }
+    }
+
+    fn need(&self, service_id: ServiceId) -> i64 {
+        self.needs.get(&service_id).copied().unwrap_or(0)
+    }
+}

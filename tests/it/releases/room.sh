@@ -1,0 +1,40 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+# A shop on one small server, which has no room for a second task of its web server.
+. "${0%/*}/../harness/story.sh"
+
+host small manager1
+soon is Ready docker node ls --format '{{.Status}}'
+in_project shop
+cat >compose.yaml <<'END'
+services:
+  db:
+    image: busybox
+    command: sh -c 'dd if=/dev/zero of=/ram/held bs=1M count=260 && exec sleep 1000'
+    tmpfs: [/ram]
+    volumes: ["data:/data"]
+    stop_signal: SIGKILL
+    restart: always
+  web:
+    image: busybox
+    command: sh -c 'dd if=/dev/zero of=/ram/held bs=1M count=220 && exec httpd -f'
+    environment: {V: "${V}"}
+    tmpfs: [/ram]
+    stop_signal: SIGKILL
+    restart: always
+    x-routes: ["shop.test:80,tls=off"]
+volumes: {data: {}}
+END
+export V=1
+shoal deploy
+database=$(containers shop_db)
+
+# The plan, the release and the explanation agree, and the database does not notice.
+V=2
+soon has 'so the old task stops first' shoal deploy --plan
+has 'fewest tasks serving: 0' shoal deploy --plan
+shoal deploy >said 2>&1
+is 1 grep -c 'too little free memory for a new task of `shop_web` (about 22. MiB)' said
+has 'so the old task stops first' shoal svc explain shop_web
+is "$database" containers shop_db
+lacks 'too little' shoal deploy
