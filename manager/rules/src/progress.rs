@@ -231,25 +231,27 @@ fn is_at_rest(state: &State, service: &Service, wall: Timestamp) -> bool {
     .is_empty()
 }
 
+/// A container that its node's reboot has ended has not failed.
 fn last_failure(state: &State, service: &Service) -> Option<TaskFailure> {
     let failures = state.tasks_by_service(service.id).filter_map(|task| {
         if task.status.state == TaskState::Failed {
             return Some((task.status.at, task, None, &task.status.err));
         }
-        let exit = task.status.exits.iter().rfind(|exit| !exit.is_success())?;
+        let exit = task.status.exits.iter().rfind(|exit| exit.is_crash())?;
         Some((exit.at, task, Some(exit.container_id?), &exit.reason))
     });
     let (at, task, container_id, error) = failures.max_by_key(|failure| failure.0)?;
     // An unfinished update may have written the service again since the user's change.
     let update = service.update_status.as_ref();
     let unfinished = update.filter(|update| update.state.is_moving() || update.state.is_paused());
+    let written_at = unfinished.map_or(service.meta.updated_at, |update| update.started_at);
     Some(TaskFailure {
         task_id: task.id,
         container_id,
         name: task.name(),
         error: error.clone(),
         at,
-        is_recent: at >= unfinished.map_or(service.meta.updated_at, |update| update.started_at),
+        is_recent: at >= written_at.max(changed_at(state, service)),
         tty: task.spec.container.tty,
     })
 }

@@ -85,7 +85,7 @@ pub struct TaskFailure {
     pub name: String,
     pub error: String,
     pub at: Timestamp,
-    /// Whether the failure happened after the last change of the service.
+    /// Whether the failure happened after the service's last change, and its stack's.
     pub is_recent: bool,
     /// The task has a terminal, so its log has no frames.
     pub tty: bool,

@@ -38,3 +38,10 @@ is 1 grep -c 'too little free memory for a new task of `shop_web` (about 22. MiB
 has 'so the old task stops first' shoal svc explain shop_web
 is "$database" containers shop_db
 lacks 'too little' shoal deploy
+
+# Neither a reboot nor an earlier crash is news to the next deployment.
+host reboot manager1
+soon is 1 lines containers shop_db
+docker kill "$(containers shop_db)"
+soon has 'it runs again' shoal svc explain shop_db
+lacks failed shoal deploy

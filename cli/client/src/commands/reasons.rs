@@ -32,15 +32,15 @@ pub(super) struct Reasons {
     ask_at: Instant,
     /// Until then, only trouble of a task is worth an explanation.
     patient_until: Instant,
-    /// The texts in the last answer.
+    /// The [`fact`] of each line in the last answer.
     seen: BTreeSet<String>,
-    /// The texts that were printed and still apply.
+    /// The facts that were printed.
     shown: BTreeSet<String>,
     /// Whether there was a look before this one, and the time of the newest failure until then.
     has_looked: bool,
     failed_at: Option<Timestamp>,
-    /// The error and log that were printed last.
-    last_failure: String,
+    /// The failures that were printed, each as its error and the fact of its log.
+    failures: BTreeSet<(String, String)>,
 }
 
 impl Reasons {
@@ -53,7 +53,7 @@ impl Reasons {
             shown: BTreeSet::new(),
             has_looked: false,
             failed_at: None,
-            last_failure: String::new(),
+            failures: BTreeSet::new(),
         }
     }
 
@@ -88,9 +88,8 @@ impl Reasons {
         let mut news = String::new();
         if let Some(task) = self.new_failure(progress) {
             let failure = describe_failure(client, task).await;
-            if failure != self.last_failure {
+            if self.failures.insert((task.error.clone(), fact(&failure))) {
                 news = format!("{} {failure}", task.name);
-                self.last_failure = failure;
             }
         }
         if let Some(explanation) = explanation.filter(|_| is_waiting(progress)) {
@@ -110,7 +109,7 @@ impl Reasons {
         is_new.then_some(failure)
     }
 
-    /// The parts of an explanation that have lasted since the last one, and were not printed yet.
+    /// The lines of an explanation that have lasted since the last one, and were not printed yet.
     fn changes(&mut self, Explanation { summary, mut tasks }: Explanation) -> String {
         tasks.retain(|task| !task.recovered);
         if tasks.is_empty() && Instant::now() < self.patient_until {
@@ -119,16 +118,27 @@ impl Reasons {
         }
         let mut parts = explain::paragraphs(&summary, &tasks);
         parts.insert(0, Paragraph { names: String::new(), text: harmless(&summary) + "\n" });
-        let present: BTreeSet<_> = parts.iter().map(|part| part.text.clone()).collect();
-        // A reason that was missing from a single answer is not printed again.
-        self.shown.retain(|text| present.contains(text) || self.seen.contains(text));
-        parts.retain(|part| self.seen.contains(&part.text) && self.shown.insert(part.text.clone()));
-        self.seen = present;
-        parts
-            .iter()
-            .map(|part| format!("{} {}", part.names, part.text).trim_start().to_owned())
-            .collect()
+        let present = parts.iter().flat_map(|part| part.text.lines()).map(fact).collect();
+        let earlier = std::mem::replace(&mut self.seen, present);
+        let mut news = String::new();
+        for Paragraph { names, text } in &parts {
+            let is_news =
+                |line: &&str| earlier.contains(&fact(line)) && self.shown.insert(fact(line));
+            // An advice waits for the reason that it belongs to.
+            if text.lines().next().is_some_and(|first| earlier.contains(&fact(first))) {
+                let lines = Vec::from_iter(text.lines().filter(is_news)).join("\n");
+                if !lines.is_empty() {
+                    news.push_str(format!("{names} {}\n", lines.trim_start()).trim_start());
+                }
+            }
+        }
+        news
     }
+}
+
+/// A text without its numbers. Counts, times and slots change while the fact stays the same.
+fn fact(text: &str) -> String {
+    text.replace(|letter: char| letter.is_ascii_digit(), "")
 }
 
 fn is_waiting(progress: &Progress) -> bool {
@@ -171,7 +181,7 @@ mod tests {
     use crate::commands::explain::TaskExplanation;
 
     #[test]
-    fn a_reason_is_printed_when_it_lasts_and_again_when_it_returns() {
+    fn a_reason_is_printed_once_when_it_has_lasted() {
         let mut reasons = Reasons::new();
         let printed = "aabacccaaRR".chars().map(|reason| {
             let task = TaskExplanation {
@@ -183,7 +193,19 @@ mod tests {
             let text = reasons.changes(Explanation { summary: String::new(), tasks: vec![task] });
             text.trim_end().chars().last().unwrap_or('.')
         });
-        assert_eq!(printed.collect::<String>(), ".a...c..a..");
+        assert_eq!(printed.collect::<String>(), ".a...c.....");
+    }
+
+    #[test]
+    fn a_line_is_not_repeated_when_its_neighbour_or_its_numbers_change() {
+        let mut reasons = Reasons::new();
+        let printed = (1..=12).map(|count| {
+            let wait = if count < 6 { "starting" } else { "on probation" };
+            let summary = format!("{count} tasks running\n{wait}\nno certificate");
+            reasons.changes(Explanation { summary, tasks: Vec::new() })
+        });
+        let expected = "2 tasks running\nstarting\nno certificate\non probation\n";
+        assert_eq!(printed.collect::<String>(), expected);
     }
 
     #[test]
