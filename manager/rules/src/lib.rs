@@ -30,6 +30,7 @@
 //! * [`project_copies`] keeps track of what tasks write to project files.
 //! * [`room`] says whether a node has the memory for a start, by what was measured.
 //! * [`home`] says which node a task prefers for the files that are there.
+//! * [`node_loss`] names the sites and the data that the death of a node would take along.
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
 //! * `platforms` plans builds in a cluster of several architectures, and says where an image can't
 //!   run.
@@ -92,6 +93,7 @@ pub mod labels;
 pub mod login_providers;
 pub mod memory_kills;
 pub mod network;
+pub mod node_loss;
 pub mod one_off;
 pub mod orchestrator;
 mod pass;

@@ -11,12 +11,12 @@ use shoal_model::volume::DataSource;
 use shoal_model::{
     Availability, Node, NodeId, NodeState, NodeStatus, OperationId, Task, TaskState, Volume,
 };
-use shoal_rules::Failure;
 use shoal_rules::guards::nodes::held_volumes;
 use shoal_rules::requests::node::node_to_lose;
 use shoal_rules::requests::volume_data::replacement;
 use shoal_rules::volumes::changes::backup_as_of;
 use shoal_rules::volumes::failover;
+use shoal_rules::{Failure, node_loss};
 use shoal_store::{State, holds_node};
 use std::sync::Arc;
 
@@ -50,11 +50,16 @@ impl Handler for PlanNodeLoss {
         let status = NodeStatus { state: NodeState::Down, ..node.status.clone() };
         let members = call.context.consensus.members();
         let voters = || members.iter().filter(|member| member.voter);
+        let backup = call.state.cluster().and_then(|it| it.backups.last_success.as_ref());
         let mut loss = NodeLoss {
             voters: voters().count() as u64,
             voters_left: voters()
                 .filter(|node_id| node_id.reachable && node_id.node_id != id)
                 .count() as u64,
+            is_only_node: call.state.nodes_len() == 1,
+            is_only_manager: members.iter().all(|member| member.node_id == id),
+            other_data: node_loss::other_data(call.state, id),
+            state_backup_at: backup.map(|backup| backup.at),
             ..NodeLoss::default()
         };
         with_forecast(call, move |call, mut copy, goes_on| {
@@ -83,6 +88,7 @@ impl Handler for PlanNodeLoss {
                 loss.volumes.push(what_is_left(state, volume, target));
             }
             loss.services = moves_only(outcome(state, &mut copy, goes_on)?);
+            loss.sites = node_loss::sites(state, &loss.services);
             Ok(loss)
         })
         .await

@@ -90,6 +90,20 @@ pub struct NodeLoss {
     pub services: Vec<ServicePlan>,
     /// The volumes whose data is on the node.
     pub volumes: Vec<LostVolume>,
+    #[serde(default, with = "Added::<10, 422>")]
+    pub is_only_node: bool,
+    /// The host names with a route to a service that would lose all replicas.
+    #[serde(default, with = "Added::<10, 423>")]
+    pub sites: Vec<String>,
+    /// The node's data outside of named volumes, in words for the user.
+    #[serde(default, with = "Added::<10, 424>")]
+    pub other_data: Vec<String>,
+    /// No other manager has the cluster's state.
+    #[serde(default, with = "Added::<10, 425>")]
+    pub is_only_manager: bool,
+    /// When the cluster's state was last backed up.
+    #[serde(default, with = "Added::<10, 426>")]
+    pub state_backup_at: Option<Timestamp>,
 }
 
 impl NodeLoss {

@@ -45,3 +45,9 @@ soon is 1 lines containers shop_db
 docker kill "$(containers shop_db)"
 soon has 'it runs again' shoal svc explain shop_db
 lacks failed shoal deploy
+
+for loss in 'it is the only server' 'site shop.test goes down' 'service shop_web loses all' \
+  'volume shop_data IS LOST' 'built images) IS LOST'; do
+  has "$loss" shoal node what-if manager1
+done
+has 'site shop.test will be AWAY' shoal machine reboot --plan manager1

@@ -51,6 +51,7 @@ answers 2
 
 refuses 'the quorum would be lost' shoal machine reboot m2
 refuses 'it is the last node' shoal machine rm --purge m3 m2
+says 'will be AWAY until the machine is back' shoal machine reboot m2
 shoal machine rm --purge --force m2
 for number in 2 3; do
     eventually is_clean $number

@@ -82,15 +82,16 @@ export function ClusterMap() {
   );
 }
 
-/** Says in short what the node's death would cost, if the cluster would not recover by itself. */
+/** Names every cost of the node's death from which the cluster would not recover by itself. */
 function Risk({ node, loss }: { node: string; loss?: V1["NodeLoss"] }) {
-  const worst = loss && costs(loss).find((it) => it.tone === "bad");
+  const grave = loss ? costs(loss).filter((it) => it.tone === "bad") : [];
+  const text = grave.map((it) => it.text).join(" ");
   return (
-    worst && (
+    grave.length > 0 && (
       <a class="risk warn" href={href("nodes", node)}>
         <Icon name="warn" />
         <span>
-          <b>If it dies:</b> <Prose text={worst.text} />
+          <b>If it dies:</b> <Prose text={text} />
         </span>
       </a>
     )

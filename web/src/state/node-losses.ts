@@ -89,9 +89,25 @@ function serviceCost({ Name, Tasks, ServingMin }: V1["ServicePlan"]): Cost[] {
   if (ServingMin !== 0) {
     return has("wait") ? cost("warn", "fewer replicas", "would stay short of replicas") : [];
   }
-  if (!has("move")) return cost("bad", "lasting outage", "would go down, and stay down");
+  if (!has("move")) return [];
   const rest = has("wait") ? "some of its replicas have" : "it has";
   return cost("warn", "short outage", `would be down until ${rest} started on another node`);
+}
+
+/** One sentence for all services that would not start anywhere else. */
+function lastingOutage(services: V1["ServicePlan"][]): Cost[] {
+  const names = services
+    .filter((it) => it.ServingMin === 0 && !it.Tasks.some((task) => task.Step === "move"))
+    .map((it) => `\`${it.Name}\``);
+  const text = `${names.join(", ")} would go down, and stay down.`;
+  return names.length ? [{ ...state("bad", "lasting outage"), text }] : [];
+}
+
+function stateCost({ StateBackupAt }: V1["NodeLoss"]): Cost {
+  const what = "The cluster's stacks, secrets, certificates, users and built images";
+  return StateBackupAt
+    ? { ...state("warn", "would need a restore"), text: `${what} would need a restore.` }
+    : { ...state("bad", "would lose data"), text: `${what} would be lost: they have no backup.` };
 }
 
 /** The gravest first, and among equals the data before the services. */
@@ -102,7 +118,9 @@ export function costs(loss: V1["NodeLoss"]): Cost[] {
       : `Only ${loss.ManagersLeft} of ${loss.Managers} managers would be left`;
   const quorum = {
     ...state("bad", "no leader"),
-    text: `${cause}, so nothing could be deployed, and no lost task would be replaced.`,
+    text: loss.OnlyNode
+      ? "It is the only server, so nothing would run until it is back or replaced."
+      : `${cause}, so nothing could be deployed, and no lost task would be replaced.`,
   };
   const shortages = loss.Services.filter((it) => it.Shortage).map(({ Name }) => ({
     ...state("warn", "short of memory"),
@@ -110,7 +128,17 @@ export function costs(loss: V1["NodeLoss"]): Cost[] {
   }));
   return [
     ...loss.Volumes.map(volumeCost),
+    ...loss.OtherData.map((data) => ({
+      ...state("bad", "would lose data"),
+      text: `You would lose ${data}.`,
+    })),
+    ...(loss.OnlyManager ? [stateCost(loss)] : []),
+    ...lastingOutage(loss.Services),
     ...loss.Services.flatMap(serviceCost),
+    ...loss.Sites.map((host) => ({
+      ...state(loss.KeepsQuorum ? "warn" : "bad", "outage"),
+      text: `The site \`${host}\` would go down.`,
+    })),
     ...shortages,
     ...(loss.KeepsQuorum ? [] : [quorum]),
   ].sort((a, b) => urgency(a) - urgency(b));

@@ -75,7 +75,8 @@ async fn announce_absences(cluster: &Cluster, node: &Node) {
 }
 
 async fn check_quorum(cluster: &Cluster, node: &Node, force: bool) -> Result<()> {
-    if force {
+    // A quorum serves the other nodes, and an only server has none to let down.
+    if force || cluster.nodes().await?.len() == 1 {
         return Ok(());
     }
     match quorum_loss(cluster, node).await? {

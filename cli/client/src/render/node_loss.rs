@@ -11,7 +11,9 @@ use shoal_wire::v1::plan::{ServicePlan, TaskStep};
 pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     let left = loss.managers_left;
     let all = loss.managers;
-    let quorum = if loss.keeps_quorum {
+    let quorum = if loss.only_node {
+        "it is the only server, so nothing runs until it is back or replaced".to_owned()
+    } else if loss.keeps_quorum {
         format!("the quorum holds, with {left} of {all} managers")
     } else {
         format!(
@@ -21,13 +23,19 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     };
     let services = loss.services.iter().filter_map(service);
     let volumes = loss.volumes.iter().map(|other| volume(other, now));
-    let mut lines: Vec<_> = [quorum].into_iter().chain(services).chain(volumes).collect();
+    let sites = loss.sites.iter().map(|host| format!("site {host} goes down"));
+    let mut lines: Vec<_> =
+        [quorum].into_iter().chain(sites).chain(services).chain(volumes).collect();
+    lines.extend(loss.other_data.iter().map(|data| format!("{data} IS LOST: it has no backup")));
     if lines.len() == 1 {
         lines.push("no service loses all replicas, and no volume has its data there".to_owned());
     }
+    lines.extend(loss.only_manager.then(|| cluster_state(loss, now)));
     let lines: String = lines.iter().map(|line| format!("  {}\n", escaped(line))).collect();
-    let plans = loss.services.iter().map(|other| format!("\n{}", plan::service(other)));
-    let heading = if loss.services.is_empty() {
+    // Without another node there is nobody to do anything.
+    let planned = if loss.only_node { &[][..] } else { &loss.services[..] };
+    let plans = planned.iter().map(|other| format!("\n{}", plan::service(other)));
+    let heading = if planned.is_empty() {
         ""
     } else {
         "\nWhat the cluster would do with each task, and why one would have to wait:\n"
@@ -35,8 +43,8 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     format!("If node {} dies:\n{lines}{heading}{}", escaped(&loss.node), plans.collect::<String>())
 }
 
-/// One line for each service that will not answer at all while the node reboots, or one that says
-/// that there is none.
+/// One line for each service and site that will not answer at all while the node reboots, or one
+/// that says that there is none.
 pub(crate) fn during_reboot(loss: &NodeLoss) -> Vec<String> {
     let away = loss.services.iter().filter(|plan| plan.serving_min == Some(0));
     let mut lines = Vec::from_iter(away.map(|plan| {
@@ -50,7 +58,8 @@ pub(crate) fn during_reboot(loss: &NodeLoss) -> Vec<String> {
     if lines.is_empty() {
         lines.push("no service will be away".to_owned());
     }
-    if !loss.keeps_quorum {
+    lines.extend(loss.sites.iter().map(|host| escaped(&format!("site {host} will be AWAY too"))));
+    if !loss.keeps_quorum && !loss.only_node {
         lines.push(
             "the cluster will have no quorum, so nothing can be changed meanwhile".to_owned(),
         );
@@ -70,6 +79,16 @@ fn service(plan: &ServicePlan) -> Option<String> {
     };
     let risk = if plan.shortage.is_some() { ", but with TOO LITTLE MEMORY" } else { "" };
     Some(format!("service {} {fate}{risk}", plan.name))
+}
+
+fn cluster_state(loss: &NodeLoss, now: Timestamp) -> String {
+    let what = "the cluster's state (stacks, secrets, certificates, users and built images)";
+    match loss.state_backup_at.as_deref().and_then(human::parse) {
+        Some(at) => {
+            format!("{what} has a backup that is {} old", human::since(at, now).to_lowercase())
+        }
+        None => format!("{what} IS LOST: it has no backup; see `shoal swarm backup --help`"),
+    }
 }
 
 fn volume(volume: &LostVolume, now: Timestamp) -> String {

@@ -68,6 +68,16 @@ objects! {
         /// The volumes whose data is on the node. One with neither a copy nor a backup would be
         /// lost.
         volumes: Vec<LostVolume>,
+        /// The cluster has no other node.
+        only_node: bool,
+        /// The host names with a route to a service that would lose all replicas.
+        sites: Vec<String>,
+        /// The node's data outside of named volumes, in words. It has no copy and no backup.
+        other_data: Vec<String>,
+        /// No other manager has the cluster's state.
+        only_manager: bool,
+        /// When the cluster's state was last backed up.
+        state_backup_at: Option<String>,
     }
 
     /// What would be left of a volume.

@@ -83,6 +83,11 @@ async fn what_if(api: Api, call: V1) -> ApiResult<wire::NodeLoss> {
         keeps_quorum: loss.keeps_quorum(),
         services: write_plans(loss.services),
         volumes: loss.volumes.into_iter().map(volume).collect(),
+        only_node: loss.is_only_node,
+        sites: loss.sites,
+        other_data: loss.other_data,
+        only_manager: loss.is_only_manager,
+        state_backup_at: loss.state_backup_at.map(rfc3339),
     })
 }
 

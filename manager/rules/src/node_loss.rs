@@ -1,0 +1,41 @@
+//! What the death of a node would cost besides its tasks and its named volumes.
+
+use crate::host_paths::holders;
+use crate::volumes::anonymous;
+use shoal_model::NodeId;
+use shoal_model::control::ServicePlan;
+use shoal_store::State;
+use std::collections::BTreeSet;
+
+/// The host names with a route to a service that would lose all its replicas.
+pub fn sites(state: &State, plans: &[ServicePlan]) -> Vec<String> {
+    let away = plans.iter().filter(|plan| plan.serving_min == 0);
+    let services = away.filter_map(|plan| state.service_by_name(&plan.before.as_ref()?.name));
+    let mut hosts = BTreeSet::new();
+    for service in services {
+        hosts.extend(state.routes_of(service.id).map(|it| it.spec.key.host.as_str().to_owned()));
+    }
+    hosts.into_iter().collect()
+}
+
+/// Names the data on the node that is in no named volume, and so has no copy and no backup.
+pub fn other_data(state: &State, node_id: NodeId) -> Vec<String> {
+    let mut found = BTreeSet::new();
+    for (path, service) in holders::held(state, node_id) {
+        found.insert(format!("the server's path `{path}` of service `{service}`"));
+    }
+    for task in state.tasks_by_node(node_id).filter(|task| anonymous::is_holder(state, task)) {
+        let service = &task.service_name;
+        for volume in task.status.anonymous_volumes.iter().filter(|it| it.has_data && !task.of_job)
+        {
+            found.insert(format!(
+                "the anonymous volume at `{}` of service `{service}`",
+                volume.target
+            ));
+        }
+    }
+    for copy in state.project_copies().filter(|it| it.node_id == node_id && it.written.is_some()) {
+        found.insert(format!("what tasks have written to the project files at `{}`", copy.target));
+    }
+    found.into_iter().collect()
+}
