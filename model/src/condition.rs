@@ -242,6 +242,8 @@ kinds! {
     BackupsMissing = "backups_missing",
     /// The cluster was restored from a backup, and has not been told that it is the real one.
     ClusterRestored = "cluster_restored",
+    /// A node has set aside a standby copy that the cluster did not know it had.
+    CopyUnknown = "copy_unknown",
     /// A move has stopped a project in Docker, and the cluster does not run it.
     MoveUnfinished = "move_unfinished",
 }

@@ -6,7 +6,7 @@
 use shoal_model::error::{ReportedError, printable_bytes};
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
-use shoal_model::volume::found::{FOUND_MAX, FoundData};
+use shoal_model::volume::found::{FOUND_MAX, FoundData, UNKNOWN_COPY_EPOCH};
 use shoal_model::volume::ledger::{Inventory, NOTED_MAX};
 use shoal_model::volume::rehearsal::RehearsalOutcome;
 use shoal_model::volume::status::{MadeBackup, Serial, Shortage, StandbyCopy};
@@ -80,12 +80,13 @@ pub(crate) fn volume_reports(
 /// Checks what a node says about its disk. The names are shown in commands that people paste into a
 /// shell.
 pub(crate) fn found_data(reported: Vec<FoundData>) -> Vec<FoundData> {
-    let is_plausible = |FoundData { name, stamp, is_aside: _ }: &FoundData| {
+    let is_plausible = |FoundData { name, stamp, is_aside }: &FoundData| {
+        let epoch_min = if *is_aside { UNKNOWN_COPY_EPOCH } else { 1 };
         let is_plain = name.starts_with(|first: char| first.is_ascii_alphanumeric())
             && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
         is_plain
             && name.len() <= NAME_BYTES_MAX
-            && stamp.is_none_or(|(_, epoch)| (1..=EPOCH_MAX).contains(&epoch))
+            && stamp.is_none_or(|(_, epoch)| (epoch_min..=EPOCH_MAX).contains(&epoch))
     };
     reported.into_iter().take(FOUND_MAX).filter(is_plausible).collect()
 }

@@ -5,6 +5,7 @@ use super::{backups, clones};
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{Cause, ConditionKind as Kind, Severity, Subject};
 use shoal_model::sentence::Sentence;
+use shoal_model::volume::found::UNKNOWN_COPY_EPOCH;
 use shoal_model::{
     Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, TaskState, sentence,
 };
@@ -195,7 +196,29 @@ clones::of_node(inputs, node),
         }),
 files_set_aside(inputs, &about, node),
         unfinished_move(inputs, &about, node),
+        unknown_copies(inputs, &about, node),
     ]
+}
+
+/// The copies may be of any stack, so their names are only quoted. A standby that was replaced
+/// while it was away has such a copy too, which is only a notice.
+fn unknown_copies(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Finding> {
+    let copies = node.data.strays.iter().filter_map(|found| {
+        let (id, _) = found.stamp.filter(|(_, epoch)| *epoch == UNKNOWN_COPY_EPOCH)?;
+        Some((found.name.as_str(), inputs.state.volume(id)))
+    });
+    let (names, volumes): (Vec<_>, Vec<_>) = copies.unzip();
+    if names.is_empty() {
+        return None;
+    }
+    let are_replaced = volumes.iter().all(|it| it.is_some_and(|it| !it.status.copies.is_empty()));
+    let reason = format!(
+        "node `{}` has set aside a standby copy that the cluster did not know. Use it with `shoal \
+         volume adopt VOLUME --from COPY`, or run `shoal volume rm COPY` on that node",
+        about.name
+    );
+    let finding = about.plain_warning(Kind::CopyUnknown, &reason, "shoal volume ls --cluster");
+    Some(finding.quoting(&names.join(" ")).graded(Severity::Notice, are_replaced))
 }
 
 /// Once the stack has services, their conditions say what is wrong.

@@ -200,6 +200,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::MoveUnfinished, ..) => {
             "The application is down, and its data is safe. If you start it with Docker's own commands, it does not come back after a crash or a reboot."
         }
+        (Kind::CopyUnknown, ..) => {
+            "If a manager was put back to an earlier state, this may be the last copy of the data. It stays until you remove it."
+        }
         (Kind::NodeCloned, ..) => {
             "Only one of the machines runs tasks, and the other keeps its data. No backup of the node's volumes is removed until you choose."
         }

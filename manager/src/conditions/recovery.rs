@@ -73,6 +73,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::QuorumFragile => now("has enough managers that answer again"),
         Kind::NodeDown => when(is_up, "is up again"),
         Kind::MoveUnfinished => now("has no unfinished move from Docker any more"),
+        Kind::CopyUnknown => when(is_up, "has no unknown standby copy any more"),
         Kind::NodeCloned => now("is one machine again"),
         Kind::DiskLow => when(is_up, "has enough free disk space again"),
         Kind::MemoryLow => when(is_up, "has enough free memory again"),

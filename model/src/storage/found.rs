@@ -11,6 +11,10 @@ use std::collections::BTreeSet;
 /// The most entries of one node's report about its disk.
 pub const FOUND_MAX: usize = 20_000;
 
+/// The epoch in the stamp of a standby copy that was set aside because no order asked for it. Real
+/// epochs begin at 1, so such a copy contradicts no record, and holds up no failover.
+pub const UNKNOWN_COPY_EPOCH: u64 = 0;
+
 /// A local volume that has a stamp, or was set aside. This is only its node's claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundData {

@@ -20,6 +20,8 @@ set_aside() { soon has "$2" volume "${2%%.*}" '{{range .Former}}{{.Name}}{{end}}
 # Only the holder has the task's image, and the one that it mounts.
 for name in db files; do printf 'FROM busybox\nLABEL name=%s\n' $name | shoal build -q -t $name -; done
 docker node update --availability pause worker1
+snapshot manager1
+mv "$HOSTS"/manager1/snapshot "$HOSTS"/manager1/earliest
 mkdir -m 777 out
 shoal svc create --name db --stop-signal KILL --mount src=data,dst=/data --mount src=wal,dst=/wal --mount type=image,src=files,dst=/files \
     --mount "type=bind,src=$PWD/out,dst=/out" db sh -c 'cat /data/word >>/out/found; exec sleep 9999'
@@ -81,3 +83,15 @@ soon is_before data "$written_at"
 inside manager1 umount -l "$btrfs"
 write eight
 is 'false false' both '{{.InDoubt}}'
+
+# The only manager goes back to before the volumes were made, so the standby has all that is left.
+rm -r "$HOSTS"/manager1/snapshot
+mv "$HOSTS"/manager1/earliest "$HOSTS"/manager1/snapshot
+put_back manager1
+soon has 'data.aside-0 wal.aside-0' status
+docker node update --availability active worker1
+shoal volume adopt data --from data.aside-0
+is eight inside worker1 cat "$HOSTS/worker1/data/volumes/data/_data/word"
+has 'set aside a standby copy' status
+on worker1 shoal volume rm wal.aside-0
+soon lacks 'set aside a standby copy' status

@@ -38,6 +38,9 @@ pub(super) struct Record {
     /// That of the transfer which has brought the copy.
     #[serde(default, with = "Added::<10, 296>")]
     pub(super) serial: Option<Serial>,
+    /// For the name of the copy, if it is set aside while no order names its volume.
+    #[serde(default, with = "Added::<10, 481>")]
+    pub(super) volume_name: Option<String>,
 }
 
 /// The directory of one volume's copy, locked: the blocking work of a cancelled stream may still be

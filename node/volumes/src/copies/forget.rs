@@ -1,16 +1,19 @@
-//! Removes the copies that a leader's orders no longer want.
+//! Removes the copies that a leader's orders no longer want, and sets aside those that they have
+//! never asked for. The cluster's state may have gone back to before such a copy was made, which is
+//! then perhaps all that is left of the volume.
 
 use super::copy_store::{self, CopyStore};
-use crate::error::Result;
-use shoal_engine::EngineHandle;
-use shoal_model::VolumeId;
+use crate::error::{Result, VolumeError};
+use shoal_engine::{EngineHandle, Stamp, VolumeStage};
+use shoal_model::volume::Layout;
+use shoal_model::volume::found::UNKNOWN_COPY_EPOCH;
+use shoal_model::{Labels, OperationId, VolumeId};
 use shoal_spawn::blocking;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// A copy that no order has ever asked for stays this long. The cluster may have been restored from
-/// a state that is older than the copy, which is then perhaps all that is left of the volume.
-const UNKNOWN_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// How long the remains of an unknown copy stay, if they are not whole or their record is damaged.
+const REMAINS_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// What the orders have said since this daemon got its first ones.
 pub(crate) struct Forgetter {
@@ -36,17 +39,62 @@ impl Forgetter {
         let present = copy_store::volumes(data_root);
         self.known.retain(|it| present.contains(it));
         self.known.extend(&keep);
-        let should_warn = !std::mem::replace(&mut self.has_warned, true);
+        let mut outcome = Ok(());
         for volume_id in present.into_iter().filter(|it| !keep.contains(it)) {
-            if self.known.contains(&volume_id) || self.began.elapsed() > UNKNOWN_KEPT {
-                tracing::info!(%volume_id, "removing a standby copy that is no longer wanted");
-                let data_root = data_root.clone();
-                blocking(move || CopyStore::lock(&data_root, volume_id)?.remove()).await?;
-            } else if should_warn {
-                let path = copy_store::path(data_root, volume_id);
-                tracing::warn!(path = %path.display(), "the cluster does not know this standby copy; it stays for a week");
-            }
+            // A copy that can't be mounted must not hold up the others.
+            outcome = outcome.and(self.forget(engine, volume_id).await);
+        }
+        self.has_warned = true;
+        outcome
+    }
+
+    async fn forget(&mut self, engine: &EngineHandle, volume_id: VolumeId) -> Result<()> {
+        if self.known.contains(&volume_id)
+            || preserve(engine, volume_id).await?
+            || self.began.elapsed() > REMAINS_KEPT
+        {
+            // If the removal fails, the next attempt must not set the copy aside again.
+            self.known.insert(volume_id);
+            tracing::info!(%volume_id, "removing a standby copy that is no longer wanted");
+            let data_root = engine.options().data_root.clone();
+            blocking(move || CopyStore::lock(&data_root, volume_id)?.remove()).await?;
+        } else if !self.has_warned {
+            let path = copy_store::path(&engine.options().data_root, volume_id);
+            tracing::warn!(path = %path.display(), "the cluster does not know this standby copy, which is not whole; it stays for a week");
         }
         Ok(())
     }
+}
+
+/// Makes a local volume of a whole copy. Returns whether its data is safe without the copy.
+async fn preserve(engine: &EngineHandle, volume_id: VolumeId) -> Result<bool> {
+    let data_root = engine.options().data_root.clone();
+    let (found, _locked) = blocking(move || {
+        let copy_store = CopyStore::lock(&data_root, volume_id)?;
+        Ok::<_, VolumeError>((copy_store.open()?, copy_store))
+    })
+    .await?;
+    let Some((store, record)) = found else { return Ok(false) };
+    let is_later = |(id, epoch): (VolumeId, u64)| id == volume_id && Some(epoch) > record.epoch;
+    let local = engine.volume_found().await?;
+    if store.is_shared() && local.iter().filter_map(|found| found.stamp).any(is_later) {
+        // A failover has made the volume of this very copy.
+        return Ok(true);
+    }
+    let operation = OperationId::from_bits(volume_id.bits());
+    let stage = VolumeStage {
+        operation,
+        name: record.volume_name.unwrap_or_else(|| volume_id.to_string()),
+        stamp: Stamp { volume_id, epoch: UNKNOWN_COPY_EPOCH },
+        layout: Layout::Btrfs,
+        size_bytes: None,
+        labels: Labels::new(),
+        options: Labels::new(),
+        copy: Some((store, record.snapshots)),
+    };
+    engine.volume_stage(stage).await?;
+    engine.volume_seal(operation).await?;
+    let aside = engine.volume_set_staged_aside(operation).await?;
+    tracing::warn!(%volume_id, aside, "set aside a standby copy that the cluster does not know");
+    Ok(true)
 }

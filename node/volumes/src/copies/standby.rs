@@ -226,7 +226,17 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
             let old = copy_store.record()?.filter(|old| old.home == home);
             let (needs_all, is_damaged) =
                 old.as_ref().map(|old| (old.needs_all, old.is_damaged)).unwrap_or_default();
-            let record = Record { home, snapshots, as_of, needs_all, epoch, is_damaged, serial };
+            let volume_name = Some(reporter.volume().name);
+            let record = Record {
+                home,
+                snapshots,
+                as_of,
+                needs_all,
+                epoch,
+                is_damaged,
+                serial,
+                volume_name,
+            };
             copy_store.commit(&store, &record)?;
             if old.is_none() {
                 reporter.report(|report| report.is_copy_damaged = false);

@@ -273,6 +273,11 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "Node NAME no longer has an unfinished move from Docker.",
     ),
     (
+        Kind::CopyUnknown,
+        "Node NAME has set aside a standby copy that the cluster did not know.",
+        "Node NAME no longer reports an unknown standby copy.",
+    ),
+    (
         Kind::NodeCloned,
         "Node NAME exists on more than one machine.",
         "Node NAME is one machine again.",
