@@ -106,6 +106,9 @@ pub struct NodeDescription {
     /// Tells the machine from its clones. `None` below feature level 10.
     #[serde(default, with = "crate::codec::Added::<10, 260>")]
     pub boot: Option<BootId>,
+    /// IPv6 is the machine's only way out, so its tasks need an address of that family.
+    #[serde(default, with = "crate::codec::Added::<10, 480>")]
+    pub is_ipv6_only: bool,
     /// The projects that a move has stopped in the machine's Docker, and has not deployed yet.
     /// Nothing is decided by it.
     #[serde(default, with = "crate::codec::Added::<10, 221>")]

@@ -63,6 +63,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         corrections: _,
         volumes,
         boot,
+        is_ipv6_only,
         unfinished_moves,
     } = reported;
     let mut notes = Corrections::default();
@@ -100,6 +101,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         corrections: Vec::new(),
         volumes: notes.fix("volume plugins", &volumes, volume_support),
         boot,
+        is_ipv6_only,
         unfinished_moves: notes.fix("moves from Docker", &unfinished_moves, |all| {
             all.iter().filter(|name| is_project_name(name)).take(MOVES_MAX).cloned().collect()
         }),

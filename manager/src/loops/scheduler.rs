@@ -305,7 +305,7 @@ fn endpoints(
     if !task.needs_network() {
         return Ok(Vec::new());
     }
-    let networks = state.networks_of(task).ok_or(AllocationError::NoIngress)?;
+    let networks = state.networks_on(task, node_id).ok_or(AllocationError::NoIngress)?;
     addresses.endpoints(&networks, node_id, task.id.bits())
 }
 

@@ -152,16 +152,39 @@ impl State {
         Some(networks)
     }
 
-    /// Whether a task's published ports would have no IPv6 in its own networks. One that is in
-    /// internal networks only has to do without: an address in another network would be a way out.
+    /// Like [`Self::networks_of`], with the network that gives the task a way out of a node that
+    /// has only IPv6.
+    pub fn networks_on(&self, task: &Task, node_id: NodeId) -> Option<Vec<NetworkAttachment>> {
+        let mut networks = self.networks_of(task)?;
+        let description = self.node(node_id).and_then(|node| node.description.as_ref());
+        if description.is_some_and(|it| it.is_ipv6_only)
+            && let Some(network_id) = self.ipv6_way_out(task)
+        {
+            networks.push(NetworkAttachment { network_id, aliases: Vec::new() });
+        }
+        Some(networks)
+    }
+
+    /// The network that [`Self::networks_on`] may add.
+    pub(crate) fn ipv6_way_out(&self, task: &Task) -> Option<NetworkId> {
+        let ingress = self.ingress_network().filter(|network| network.subnets.ipv6.is_some())?;
+        (self.lacks_ipv6(task) && !self.is_published_beside(task)).then_some(ingress.id)
+    }
+
+    /// Whether a task's published ports would have no IPv6 in its own networks.
     fn is_published_beside(&self, task: &Task) -> bool {
+        let ingress = |port: &PortConfig| port.mode == PublishMode::Ingress;
+        task.ports.iter().any(ingress) && self.lacks_ipv6(task)
+    }
+
+    /// Whether a task has no IPv6 in its own networks. One that is in internal networks only has to
+    /// do without: an address in another network would be a way out.
+    fn lacks_ipv6(&self, task: &Task) -> bool {
         let networks = || {
             let own = task.spec.networks.iter();
             own.filter_map(|attachment| self.network(attachment.network_id))
         };
-        let ingress = |port: &PortConfig| port.mode == PublishMode::Ingress;
-        task.ports.iter().any(ingress)
-            && networks().all(|network| network.subnets.ipv6.is_none())
+        networks().all(|network| network.subnets.ipv6.is_none())
             && networks().any(|network| !network.spec.internal)
     }
 }

@@ -45,7 +45,7 @@ pub(crate) fn check_endpoints(
     if endpoints.is_empty() && !task.needs_network() {
         return Ok(());
     }
-    let wanted = state.networks_of(task).ok_or(AddressError::NoIngress)?;
+    let wanted = state.networks_on(task, node_id).ok_or(AddressError::NoIngress)?;
     let wanted = wanted.iter().map(|attachment| attachment.network_id);
     if !wanted.eq(endpoints.iter().map(|endpoint| endpoint.network_id)) {
         return Err(AddressError::OtherNetworks);

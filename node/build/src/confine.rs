@@ -159,21 +159,32 @@ pub(crate) async fn create_container(
     config.is_build_step = true;
     if options.scope.is_some() {
         config.owner = Owner::StackBuild;
-        if config.host.network_mode != NetworkMode::None && !has_network(engine)? {
-            create_network(engine).await?;
+        if config.host.network_mode != NetworkMode::None {
+            ensure_network(engine).await?;
         }
     }
     Ok(engine.create(name, config).await?.id)
 }
 
-async fn create_network(engine: &EngineHandle) -> Result<()> {
+/// The network has IPv6 if the default bridge has, so that all builds have the same way out.
+async fn ensure_network(engine: &EngineHandle) -> Result<()> {
+    let has_ipv6 =
+        |name: &str| matches!(engine.network_find(name), Ok(Some(found)) if found.has_family(true));
+    let ipv6 = has_ipv6("bridge").then_some(true);
+    if has_network(engine)? {
+        let is_outdated = ipv6.is_some() && !has_ipv6(NETWORK);
+        // It can't be removed while another step runs in it.
+        if !is_outdated || engine.network_remove(NETWORK).await.is_err() {
+            return Ok(());
+        }
+    }
     let network = Network {
         name: NETWORK.to_owned(),
         driver: Driver::Bridge,
         options: [(ICC.to_owned(), "false".to_owned())].into(),
         ..Network::default()
     };
-    match engine.network_create(NetworkCreate { network, ipv4: None, ipv6: None }).await {
+    match engine.network_create(NetworkCreate { network, ipv4: None, ipv6 }).await {
         // Another step may have been faster.
         Err(err) if !has_network(engine)? => Err(err.into()),
         _ => Ok(()),

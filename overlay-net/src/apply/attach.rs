@@ -138,15 +138,14 @@ pub(super) async fn lead_out(
     let inside = netns::connect_in(netns_path.to_owned()).await.map_err(ApplyError::Links)?;
     sources::forget(&inside, interfaces).await?;
     sources::lead_back(&inside, interfaces).await?;
-    let Some(spec) = interfaces.iter().find(|spec| spec.default_route) else {
-        return Ok(());
-    };
-    let index = index_of(&inside, &spec.name)
-        .await?
-        .ok_or_else(|| LocalNetError::NoLink { name: spec.name.clone() })?;
-    for (_, gateway, net) in spec.families() {
-        for route in routes_inside(spec, gateway, net) {
-            add_route(&inside, &route, Some(index)).await?;
+    for spec in interfaces.iter().filter(|spec| spec.default_route || spec.ipv6_default_route) {
+        let index = index_of(&inside, &spec.name)
+            .await?
+            .ok_or_else(|| LocalNetError::NoLink { name: spec.name.clone() })?;
+        for (_, gateway, net) in spec.families() {
+            for route in routes_inside(spec, gateway, net) {
+                add_route(&inside, &route, Some(index)).await?;
+            }
         }
     }
     Ok(())
@@ -164,7 +163,7 @@ fn routes_inside(spec: &InterfaceSpec, gateway: IpAddr, net: IpNet) -> Vec<Route
         route(IpNet::from(gateway), RouteTarget::Device(device.clone())),
         route(net, by_router()),
     ];
-    if spec.default_route {
+    if spec.default_route || (spec.ipv6_default_route && gateway.is_ipv6()) {
         routes.push(route(crate::plan::everywhere(gateway), by_router()));
     }
     routes

@@ -19,6 +19,8 @@ pub struct InterfaceSpec {
     pub mtu: u32,
     /// Whether this interface carries the container's default route.
     pub default_route: bool,
+    /// Whether it carries the default route of IPv6, in place of an interface without IPv6.
+    pub ipv6_default_route: bool,
 }
 
 impl InterfaceSpec {

@@ -213,6 +213,7 @@ mod tests {
             },
             mtu: 1_420,
             default_route,
+            ipv6_default_route: false,
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::error::LocalNetError;
 use super::{LocalNet, links};
+use crate::host_addresses::lacks_ipv4_way_out;
 use crate::plan::is_link_group;
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
@@ -16,6 +17,14 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 impl LocalNet {
+    /// Whether IPv6 is the machine's only way out. It may still have a private network with IPv4.
+    ///
+    /// # Errors
+    /// The kernel does not answer.
+    pub async fn is_ipv6_only(&self) -> Result<bool, LocalNetError> {
+        Ok(lacks_ipv4_way_out() && self.machine_addresses().await?.iter().any(IpAddr::is_ipv6))
+    }
+
     /// The networks that the machine has routes to in its main table, local bridges among them: not
     /// the default route, nothing that is valid on one link only, and nothing that an overlay has
     /// made. Of too many, the largest are kept.

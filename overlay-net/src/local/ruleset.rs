@@ -93,7 +93,8 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
     let mut input = vec![];
     let mut hide = vec![];
     let mut entering = vec![];
-    let mut forward = vec![Rule::default().established().ends(PacketVerdict::Accept)];
+    let mut forward: Vec<_> = bridges.iter().flat_map(clamping_rules).collect();
+    forward.push(Rule::default().established().ends(PacketVerdict::Accept));
     for bridge in bridges {
         let from = || Rule::default().input_is(&bridge.name);
         let subnets: Vec<_> =
@@ -133,7 +134,11 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
     chains.base("guard", (ChainKind::Filter, ChainHook::Prerouting, -300), guard);
     metadata::add_chain(&mut chains, family);
     for (name, hook) in [("publish", ChainHook::Prerouting), ("publish_local", ChainHook::Output)] {
-        chains.base(name, (ChainKind::Nat, hook, -100), publishing_rules(family, hook));
+        let mut rules = publishing_rules(family, hook);
+        if family == Family::V4 && hook == ChainHook::Prerouting {
+            rules.extend(bridges.iter().filter_map(fallback_rule));
+        }
+        chains.base(name, (ChainKind::Nat, hook, -100), rules);
     }
     if !input.is_empty() {
         chains.base("input", (ChainKind::Filter, ChainHook::Input, 0), input);
@@ -141,6 +146,20 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
     chains.base("forward", (ChainKind::Filter, ChainHook::Forward, 0), forward);
     chains.base("hide", (ChainKind::Nat, ChainHook::Postrouting, 100), hide);
     Model { chains: chains.0, ..sets(family) }
+}
+
+/// The host's link may take smaller packets than the bridge, and the far end of a connection may
+/// never get the ICMP message that says so.
+fn clamping_rules(bridge: &BridgeSpec) -> [Rule; 2] {
+    [Rule::default().input_is(&bridge.name), Rule::default().output_is(&bridge.name)]
+        .map(Rule::clamp_segment)
+}
+
+/// A container with both families tries IPv4 first, even if its host has only IPv6.
+fn fallback_rule(bridge: &BridgeSpec) -> Option<Rule> {
+    let has_ipv6 = bridge.subnets.iter().any(|subnet| subnet.net.addr().is_ipv6());
+    let is_routed = !bridge.internal && bridge.subnets.iter().all(|it| it.address.is_some());
+    (has_ipv6 && is_routed).then(|| Rule::default().input_is(&bridge.name).resets_unroutable())
 }
 
 fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {

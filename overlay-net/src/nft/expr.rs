@@ -143,6 +143,14 @@ impl Expr {
         Self::new("fib", data)
     }
 
+    /// `fib daddr . mark oif`: 0 if the destination is local, or has no route.
+    pub(super) fn destination_link(register: u32) -> Self {
+        const RESULT_OIF: u32 = 1;
+        const FLAGS_DADDR_MARK: u32 = 2 | 4;
+        let data = Attrs::default().be32(1, register).be32(2, RESULT_OIF).be32(3, FLAGS_DADDR_MARK);
+        Self::new("fib", data)
+    }
+
     /// `ct direction`: 0 original, 1 reply.
     pub(crate) fn direction(register: u32) -> Self {
         Self::conntrack(1, register)

@@ -183,6 +183,17 @@ impl Rule {
         self.protocol(6).with(Expr::reset())
     }
 
+    /// Refuses TCP connections to IPv4 addresses that the host has no route to, so that a client
+    /// goes on to IPv6 at once. The kernel's own ICMP errors are too strictly limited for that.
+    pub(crate) fn resets_unroutable(self) -> Self {
+        const RTN_UNICAST: u32 = 1;
+        self.with(Expr::destination_link(super::REG0))
+            .with(Expr::equals(super::REG0, &[0; 4]))
+            .with(Expr::destination_kind(super::REG0))
+            .with(Expr::equals(super::REG0, &RTN_UNICAST.to_ne_bytes()))
+            .resets()
+    }
+
     /// Refuses with `port unreachable`.
     pub(crate) fn refuses(self) -> Self {
         self.with(Expr::unreachable())

@@ -11,6 +11,7 @@ use super::path_mtus::PathMtus;
 use super::types::{ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayOptions};
 use crate::apply::{DataPlane, InterfaceSpec, View, table_lost};
 use crate::check::{NodeNetCheck, PeerCheck, PeerPath};
+use crate::host_addresses::lacks_ipv4_way_out;
 use crate::local::{LocalNetError, Turn, connect};
 use crate::memory::{Learnt, Memory};
 use crate::mesh::{MESH_MTU, Mesh, MeshOptions, MeshPeer, MeshPlan, OwnKeys};
@@ -274,6 +275,13 @@ impl Worker {
             let network = state.networks.get(&endpoint.network_id);
             network.is_some_and(|network| !network.internal && (only || !network.ingress))
         });
+        // On a machine with only IPv6, any network that leads out stands in for one without IPv6.
+        let lacks_ipv6 = way_out.is_some_and(|index| spec.endpoints[index].ipv6.is_none());
+        let ipv6_way_out = spec.endpoints.iter().position(|endpoint| {
+            let network = state.networks.get(&endpoint.network_id);
+            endpoint.ipv6.is_some() && network.is_some_and(|network| !network.internal)
+        });
+        let ipv6_way_out = ipv6_way_out.filter(|_| lacks_ipv6 && lacks_ipv4_way_out());
         let endpoints = spec.endpoints.iter().enumerate();
         endpoints
             .filter_map(|(index, endpoint)| {
@@ -286,6 +294,7 @@ impl Worker {
                     subnets: network.subnets,
                     mtu: spec.mtu.or(network.mtu).unwrap_or(MESH_MTU),
                     default_route: spec.way_out && way_out == Some(index),
+                    ipv6_default_route: spec.way_out && ipv6_way_out == Some(index),
                 })
             })
             .collect()

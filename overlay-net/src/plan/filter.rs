@@ -260,6 +260,12 @@ fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
             .with(Expr::nat(Nat::Destination, Family::V4, REG0, Some(REG4)));
         rules.insert(0, moved);
     }
+    let leaving = Rule::default()
+        .input_starts(&names.container_prefix, true)
+        .family(Family::V4)
+        .address(Family::V4, Side::Destination, REG0)
+        .with(Expr::absent("subnets4", REG0));
+    rules.push(leaving.resets_unroutable());
     chains.base("balance", at, rules);
     let at = (ChainKind::Nat, ChainHook::Output, DNAT);
     let local = vec![balance::not_to_loopback(), balance::to_published()];
@@ -418,6 +424,8 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let set = |name: &str, family: Family| format!("{name}{}", family.suffix());
     let mut rules = vec![
         Rule::default().output_starts(&names.prefix, true).clamp_segment(),
+        // A server outside must not send more than the host's link takes: it may never get ICMP.
+        Rule::default().input_starts(&names.container_prefix, true).clamp_segment(),
         Rule::default().established().ends(PacketVerdict::Accept),
     ];
     rules.extend(entrances::from_other_nodes(names));

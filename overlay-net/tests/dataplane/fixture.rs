@@ -161,6 +161,7 @@ impl Host {
                     subnets: network.subnets,
                     mtu: 1370,
                     default_route,
+                    ipv6_default_route: false,
                 }
             })
             .collect();

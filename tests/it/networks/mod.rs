@@ -12,3 +12,4 @@ mod names;
 pub(crate) mod overlay;
 mod reach;
 mod redis;
+mod way_out;

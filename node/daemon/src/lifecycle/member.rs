@@ -188,6 +188,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         wireguard: None,
         local_networks: Vec::new(),
         local_addresses: Vec::new(),
+        is_ipv6_only: false,
         generic_resources: node.options.generic_resources.clone(),
         disk_shortage: *node.machine.disk_shortage().borrow(),
         is_short_of_memory: false,

@@ -192,10 +192,16 @@ impl Overlay for KernelOverlay {
         description.wireguard = self.handle.as_ref().map(OverlayHandle::wireguard);
         let machine = async {
             let net = LocalNet::open(self.instance.clone())?;
-            Ok::<_, LocalNetError>((net.machine_networks().await?, net.machine_addresses().await?))
+            let networks = net.machine_networks().await?;
+            Ok::<_, LocalNetError>((
+                networks,
+                net.machine_addresses().await?,
+                net.is_ipv6_only().await?,
+            ))
         };
         match machine.await {
-            Ok((networks, addresses)) => {
+            Ok((networks, addresses, is_ipv6_only)) => {
+                description.is_ipv6_only = is_ipv6_only;
                 description.local_networks = networks;
                 description.local_addresses = addresses;
             }

@@ -99,7 +99,6 @@ impl Networks {
         record: &mut BridgeRecord,
         in_use: bool,
     ) -> Result<Network> {
-        let options = &self.options;
         let mut free = self.free_subnets(turn).await?;
         let (link, owner) = self.bridge_name(turn).await?;
         let present: Vec<_> = host_addresses()?
@@ -107,13 +106,14 @@ impl Networks {
             .filter(|(name, _)| *name == link)
             .map(|(_, net)| net)
             .collect();
+        let wants_ipv6 = self.wants_ipv6(owner).await?;
         let before = record.clone();
         record.ipv6 = None;
         let mut pools = Vec::new();
         for ipv6 in [false, true] {
             let last = before.address(ipv6);
             let kept = last.filter(|_| in_use);
-            if ipv6 && !options.ipv6 && kept.is_none() {
+            if ipv6 && !wants_ipv6 && kept.is_none() {
                 continue;
             }
             // Another daemon may have taken the subnet while this one had no bridge.
@@ -153,6 +153,13 @@ impl Networks {
             self.local.remove_link(&link).await.map_err(failed("renew the default bridge"))?;
         }
         Ok(self.default_network(record, link, pools))
+    }
+
+    /// Without IPv6, containers would have no way out of a machine that has nothing else.
+    async fn wants_ipv6(&self, owner: Owner) -> Result<bool> {
+        let is_ipv6_only =
+            self.local.is_ipv6_only().await.map_err(failed("read the host's addresses"))?;
+        Ok(self.options.ipv6 || (is_ipv6_only && owner == Owner::Us))
     }
 
     fn default_network(&self, record: &BridgeRecord, link: String, pools: Vec<Pool>) -> Network {

@@ -61,7 +61,7 @@ impl Wiring<'_> {
 
     /// Content of /etc/resolv.conf.
     pub(crate) fn resolv_conf(&self, lease: &Lease) -> String {
-        if lease.has_resolver() {
+        if lease.has_resolver() || self.borrows_resolver(lease) {
             return shoal_overlay_net::dns::resolv_conf(&self.dns());
         }
         let reach = if self.config.host.network_mode == NetworkMode::Host {
@@ -79,6 +79,12 @@ impl Wiring<'_> {
             host = etc_files::read_host_resolv_conf(Path::new(RESOLVED_UPSTREAMS));
         }
         etc_files::resolv_conf(&self.chosen_dns(), &host, reach)
+    }
+
+    /// Whether netd answers on the default bridge too, because that has IPv6 only for lack of IPv4.
+    /// The host's servers may be on its loopback or its link, and public ones are out of reach.
+    pub(super) fn borrows_resolver(&self, lease: &Lease) -> bool {
+        !self.networks.options.ipv6 && lease.local().any(|end| end.ipv6.is_some())
     }
 
     /// Settings of the resolver in netd.

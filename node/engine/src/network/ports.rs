@@ -238,7 +238,8 @@ impl Wiring<'_> {
                     Transport::Sctp => None,
                 },
             );
-        let named = lease.local().any(|end| end.network != DEFAULT_NETWORK);
+        let named =
+            lease.local().any(|end| end.network != DEFAULT_NETWORK) || self.borrows_resolver(lease);
         let names = lease.netns.clone().filter(|_| named).map(|netns| LocalNames {
             netns,
             nameservers: self.dns().nameservers,
