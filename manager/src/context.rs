@@ -51,7 +51,7 @@ pub struct Context {
     /// `State::conditions`.
     pub lost_quorum: watch::Sender<Option<Condition>>,
     /// Whether any node has had a session with this manager. The clone of an only manager leads
-    /// too, but every node calls the original, even its own.
+    /// too, but every node calls the original, even its own, until the daemon takes its place.
     pub is_reached: watch::Sender<bool>,
     /// What the checks of ingress nodes have found, while this manager leads.
     pub ingress: watch::Sender<IngressFindings>,

@@ -109,6 +109,7 @@ pub mod redact;
 mod redacted;
 pub mod reference;
 pub mod release;
+pub mod relocation;
 pub mod request_counts;
 pub mod resources;
 mod role;

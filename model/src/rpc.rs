@@ -108,6 +108,8 @@ pub enum Method {
     Boot = 181,
     /// A heartbeat beside a session that is busy ([`crate::session::ProlongLease`]).
     ProlongLease = 17,
+    /// A manager says where the managers are now ([`crate::relocation::Relocation`]).
+    Relocate = 182,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -128,13 +130,14 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 51] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
         Self::Session,
         Self::AdmitMachine,
         Self::Boot,
+        Self::Relocate,
         Self::Leave,
         Self::NetFeed,
         Self::ProlongLease,
@@ -189,7 +192,7 @@ impl Method {
             // node that it is removed.
             Self::RenewCertificate | Self::Session => Access::Certificate,
             // These handlers compare the key too.
-            Self::AdmitMachine | Self::Boot => Access::Certificate,
+            Self::AdmitMachine | Self::Boot | Self::Relocate => Access::Certificate,
             Self::Leave
             | Self::NetFeed
             | Self::ProlongLease

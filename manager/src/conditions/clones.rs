@@ -3,6 +3,7 @@
 use super::inputs::{Finding, Inputs, listed};
 use shoal_model::clones::Choice;
 use shoal_model::condition::{Cause, ConditionKind as Kind, Severity, Subject};
+use shoal_model::relocation::REGROUP_COMMAND;
 use shoal_model::{Node, NodeState};
 use shoal_rules::{arguments, clones};
 
@@ -39,10 +40,10 @@ pub(super) fn of_moved_manager(inputs: &Inputs<'_>, node: &Node) -> Option<Findi
     let about = inputs.about(Subject::Node(node.id), &node.display_name(), None);
     let reason = format!(
         "node `{}` runs, but does not answer at its address {}. If this machine has a new address, \
-         as a snapshot has, and the original stays off, let it take over with the data on its disk",
+         and is not the clone of a server that still runs, name the present addresses of all nodes",
         about.name,
         manager.addr.ip()
     );
-    let finding = about.plain_warning(Kind::NodeDown, &reason, "shoal init --force-new-cluster");
+    let finding = about.plain_warning(Kind::NodeDown, &reason, REGROUP_COMMAND);
     Some(finding.graded(Severity::Critical, true).caused_by(Some(Cause::NodeDown(node.id))))
 }

@@ -196,51 +196,51 @@ impl Membership<'_> {
         }
     }
 
-    /// Sends this manager's address to the leader if the store has a different one.
+    /// Sends this manager's address to the leader if the cluster has a different one. No leader
+    /// reaches such a manager, so it does not wait to hear from one.
     pub(super) async fn announce(&self) {
-        let mut leadership = self.context.consensus.leadership();
-        let known = leadership.wait_for(|now| match now {
-            Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) } => true,
-            Leadership::Follower { leader: None } | Leadership::Stopped { .. } => false,
-        });
-        tokio::select! {
-            known = known => if known.is_err() { return },
-            () = self.context.cancel.cancelled() => return,
-        }
-        while !self.context.cancel.is_cancelled() && self.address_is_outdated() {
-            if self.send_address().await {
-                return;
+        let announced = async {
+            loop {
+                let is_led = match *self.context.consensus.leadership().borrow() {
+                    Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) } => true,
+                    Leadership::Follower { leader: None } => false,
+                    Leadership::Stopped { .. } => return,
+                };
+                let is_done =
+                    if self.address_is_outdated() { self.send_address().await } else { is_led };
+                if is_done {
+                    return;
+                }
+                tokio::time::sleep(ROUND_PAUSE).await;
             }
-            tokio::select! {
-                () = tokio::time::sleep(ROUND_PAUSE) => {}
-                () = self.context.cancel.cancelled() => {}
-            }
-        }
+        };
+        self.context.cancel.run_until_cancelled(announced).await;
     }
 
+    /// The store may lack the end of the log until a leader is heard, so Raft's members count too.
     fn address_is_outdated(&self) -> bool {
         let view = self.context.store.view();
         let stored = view.node(self.node_id).and_then(|node| node.manager.as_ref());
+        let members = self.context.consensus.members();
         stored.is_some_and(|manager| manager.addr != self.advertise)
+            || members.iter().any(|it| it.raft_id == self.raft_id && it.addr != self.advertise)
+    }
+
+    fn other_members(&self) -> Vec<ManagerPeer> {
+        let members = self.context.consensus.members().into_iter();
+        let others = members.filter(|member| member.node_id != self.node_id);
+        others.map(|it| ManagerPeer { node_id: it.node_id, addr: it.addr, key: it.key }).collect()
     }
 
     async fn send_address(&self) -> bool {
         let addr = self.advertise;
-        let leader = match &*self.context.consensus.leadership().borrow() {
-            Leadership::Leader { .. } => None,
-            Leadership::Follower { leader: Some(peer) } => Some(peer.clone()),
-            Leadership::Follower { leader: None } | Leadership::Stopped { .. } => return false,
-        };
-        let sent = match leader {
-            Some(leader) => ask(self.connector, &[leader], addr, Duration::ZERO)
-                .await
-                .map_err(|err| err.to_string()),
-            None => self
-                .roles
-                .raft_join(self.node_id, &RaftJoinRequest { addr })
-                .await
-                .map(|response| response.raft_id)
-                .map_err(|err| err.to_string()),
+        let leads = self.context.consensus.leadership().borrow().is_leader();
+        let sent = if leads {
+            let joined = self.roles.raft_join(self.node_id, &RaftJoinRequest { addr }).await;
+            joined.map(|response| response.raft_id).map_err(|err| err.to_string())
+        } else {
+            let others = self.other_members();
+            ask(self.connector, &others, addr, Duration::ZERO).await.map_err(|err| err.to_string())
         };
         match sent {
             Ok(_) => {

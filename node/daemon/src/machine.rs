@@ -194,6 +194,12 @@ pub trait Ports: Send + Sync + 'static {
     /// would call there. `None` without a route.
     fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr>;
 
+    /// The id that the firmware or the provider has given the machine. Unlike all that is on the
+    /// disk, it is not copied to a clone.
+    fn hardware_id(&self) -> Option<String> {
+        None
+    }
+
     /// Makes the manager's calls.
     fn control(&self) -> Arc<dyn Connector>;
 

@@ -13,6 +13,7 @@ use shoal_model::access::{Access, Role};
 use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
 use shoal_model::error::chain;
 use shoal_model::rank::{MemoryKill, Shortage};
+use shoal_model::relocation::REGROUP_COMMAND;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeState, Timestamp};
 use shoal_rules::access::worded_for;
@@ -97,7 +98,8 @@ impl Reporter {
             {
                 sleep(VERDICT_PERIOD).await;
             }
-            return Ok(of_cluster(&manager, node_id, access));
+            let lost_quorum = manager.lost_quorum().map(|it| self.blame_address(it));
+            return Ok(of_cluster(&manager, node_id, lost_quorum, access));
         }
         access.require(Role::Admin, None)?;
         let (conditions, containers) = self.local().await?;
@@ -139,7 +141,8 @@ impl Reporter {
         let absence = self.absence();
         let grace = absence.as_ref().map(|absence| absence.grace);
         found.extend(absence.map(|Absence { what, error, command, .. }| {
-            new(Kind::Disconnected, Severity::Critical, what, command).quoting(&error)
+            let found = new(Kind::Disconnected, Severity::Critical, what, command);
+            if error.is_empty() { self.blame_address(found) } else { found.quoting(&error) }
         }));
         self.known.send_modify(|known| {
             for condition in &mut found {
@@ -150,6 +153,18 @@ impl Reporter {
         });
         found.retain(|it| it.kind != Kind::Disconnected || Some(now.since(it.since)) >= grace);
         found
+    }
+
+    /// Rewords a condition about a missing leader, if this machine's new address is the cause.
+    fn blame_address(&self, condition: Condition) -> Condition {
+        let Some(lost) = self.lifecycle.lost_address() else { return condition };
+        let reason = format!(
+            "`{}` no longer has its address {lost}, and finds no leader. If managers have new \
+             addresses, name the present addresses of all nodes, on a manager",
+            self.hostname
+        );
+        let Condition { kind, subject, name, severity, since, .. } = condition;
+        Condition::new(kind, (subject, name.as_str()), severity, since, &reason, REGROUP_COMMAND)
     }
 
     fn absence(&self) -> Option<Absence> {
@@ -223,14 +238,18 @@ fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item
     found.into_iter().flatten()
 }
 
-fn of_cluster(manager: &ManagerHandle, node_id: NodeId, access: &Access) -> Status {
+fn of_cluster(
+    manager: &ManagerHandle,
+    node_id: NodeId,
+    lost_quorum: Option<Condition>,
+    access: &Access,
+) -> Status {
     let state = manager.store().view();
     let leader = manager.leader();
     let stored = state.conditions().filter(|condition| access.sees(condition.stack.as_deref()));
     let stored = stored.map(|condition| &**condition);
     // Everybody must learn of a lost quorum, because the rest of the answer may then be out of
     // date.
-    let lost_quorum = manager.lost_quorum();
     let conditions = stored.chain(&lost_quorum).map(|it| worded_for(&state, access, it)).collect();
     // Without a leader nothing can be changed, so nothing can be cured.
     let conditions = write(conditions, |it| leader.and_then(|_| cure(&state, it)));

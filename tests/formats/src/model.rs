@@ -19,6 +19,8 @@ const MESSAGES: &[Message] = &[
     message::<control::LeaveRequest>("LeaveRequest"),
     message::<shoal_model::clones::AdmitMachine>("AdmitMachine"),
     message::<shoal_model::clones::Admission>("Admission"),
+    message::<shoal_model::relocation::Relocation>("Relocation"),
+    message::<shoal_model::relocation::Whereabouts>("Whereabouts"),
     message::<control::RaftJoinRequest>("RaftJoinRequest"),
     message::<control::RaftJoinResponse>("RaftJoinResponse"),
     message::<control::RaftRejoinRequest>("RaftRejoinRequest"),

@@ -18,7 +18,7 @@ mod ci {
     }
 
     #[test]
-    fn root_the_only_managers_clone_takes_over_only_when_it_is_told() {
+    fn root_the_only_managers_clone_gives_way_to_its_original_until_it_is_told() {
         story(1, 0, "only_manager");
     }
 }
@@ -32,7 +32,7 @@ mod long {
     }
 
     #[test]
-    fn root_a_snapshot_of_the_only_manager_says_how_it_takes_over() {
+    fn root_a_snapshot_in_place_of_the_only_manager_takes_over() {
         story(1, 0, "manager_in_place");
     }
 

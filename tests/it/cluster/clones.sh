@@ -65,7 +65,8 @@ worker() {
 only_manager() {
     database_on manager1
     boot_beside manager1 copy unplugged
-    soon is true on copy docker info -f '{{.Swarm.ControlAvailable}}'
+    # The hosts have the same hardware, so the clone takes itself for the original at a new address.
+    soon serves copy old
     host plug copy
     soon has '10.99.0.1 is the node, 10.99.0.2 is kept out' flagged
     runs copy 0
@@ -117,8 +118,6 @@ manager_in_place() {
     host kill manager1
     boot_beside manager1 copy
     use copy
-    soon has 'does not answer at its address 10.99.0.1' flagged
-    shoal init --force-new-cluster
     soon serves copy old
 }
 

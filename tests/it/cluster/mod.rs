@@ -1,5 +1,6 @@
 //! Members and managers: joining and leaving, lost hosts, and the way back from a lost quorum.
 
+mod addresses;
 mod clones;
 mod damaged_logs;
 mod distance;

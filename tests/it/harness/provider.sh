@@ -34,3 +34,9 @@ boot_beside() {
     [ "${3:-}" != unplugged ] || host unplug "$2"
     host start "$2"
 }
+
+# `renumber NAME ADDRESS` gives a host, running or not, another address in place of its own.
+renumber() {
+    nsenter --net="$NETNS/$1" sh -ec '
+        ip -4 address flush dev eth0; ip address add "$0/24" dev eth0; ip route replace default dev eth0' "$2"
+}

@@ -127,6 +127,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::RaftJoin => vec![frames!(RaftJoinRequest { addr: ([10, 9, 9, 9], 1).into() })],
         Method::AdmitMachine => vec![frames!((victim, Some(victim), true))],
         Method::Boot => vec![frames!(())],
+        Method::Relocate => vec![frames!(shoal_model::relocation::Relocation::Regroup(Vec::new()))],
         Method::RaftRejoin => vec![frames!(1u64)],
         Method::RaftLogLost => to_each_member(&frames!(())),
         Method::Control => vec![frames!(remove), frames!(ControlRequest::from(GetCluster))],

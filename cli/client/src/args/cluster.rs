@@ -419,8 +419,10 @@ pub(crate) struct JoinArgs {
     /// Availability of the node
     #[arg(long)]
     pub(crate) availability: Option<Availability>,
-    /// Address of a manager: HOST[:PORT]
-    pub(crate) remote: String,
+    /// Address of a manager: HOST[:PORT]. With `--token none` on a manager: the new addresses of
+    /// all nodes
+    #[arg(required = true)]
+    pub(crate) remote: Vec<String>,
 }
 
 #[derive(Debug, Args)]

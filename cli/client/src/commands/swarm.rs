@@ -90,15 +90,22 @@ pub(super) const fn availability(flag: Availability) -> node::Availability {
 
 pub(crate) async fn join(client: &Client, args: JoinArgs) -> Result<()> {
     let role = if args.token.split('-').count() >= 4 { "the swarm" } else { "a swarm" };
+    // Only a node that is a member already gets through without a token.
+    let is_member = args.token == "none";
     let request = JoinRequest {
         listen_addr: args.listen_addr.unwrap_or_default(),
         advertise_addr: args.advertise_addr.unwrap_or_default(),
         data_path_addr: args.data_path_addr.unwrap_or_default(),
-        remote_addrs: vec![args.remote],
+        remote_addrs: args.remote,
         join_token: Sensitive(args.token),
         availability: args.availability.map(availability),
     };
     client.post(&["swarm", "join"]).body(&request).send().await?;
+    if is_member {
+        return print(
+            "This node has found its cluster again. `shoal node ls` shows who is back.\n",
+        );
+    }
     let manager = membership(client).await?.control_available;
     let kind = if manager { "manager" } else { "worker" };
     print(&format!("This node joined {role} as a {kind}.\n"))

@@ -425,9 +425,17 @@ impl Managers {
         candidates: &[Arc<Dialer>],
         failures: &BTreeMap<usize, CliError>,
     ) -> Unanswered {
+        let if_it_has_moved = format!(
+            "\nIf the server has a new address, run `shoal context update {} --docker host={}` with \
+             that address in place of the old one.",
+            self.context, self.home.host
+        );
+        let is_stored = self.context != super::context::DEFAULT;
+        let if_it_has_moved = if is_stored { if_it_has_moved.as_str() } else { "" };
         if let ([_], Some(error)) = (candidates, failures.get(&0)) {
             let is_silent = matches!(error, CliError::Connect { .. });
-            return Unanswered(chain(error) + if is_silent { IF_IT_IS_DEAD } else { "" });
+            let advice = format!("{if_it_has_moved}{IF_IT_IS_DEAD}");
+            return Unanswered(chain(error) + if is_silent { advice.as_str() } else { "" });
         }
         let mut text = format!("no manager of the context `{}` can be used:", self.context);
         for (index, error) in failures {
@@ -439,6 +447,7 @@ impl Managers {
                 text += &format!("\n    To check its key, run `ssh {}`.", machine.url());
             }
         }
+        text += if_it_has_moved;
         if self.home.is_access_port() {
             return Unanswered(text + "\nAn admin can check the port with `shoal access show`.");
         }

@@ -161,9 +161,23 @@ fn routed_address(managers: &[SocketAddr]) -> Option<IpAddr> {
 /// See [`crate::Ports::local_address`].
 pub(crate) fn local_address(advertised: SocketAddr) -> Option<IpAddr> {
     let ip = advertised.ip();
-    let mut interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let is_own = ip.is_loopback() || interfaces.any(|it| ip_of(&it) == Some(ip));
-    if is_own { Some(ip) } else { source_towards(advertised) }
+    let source = source_towards(advertised);
+    // Listing the interfaces is slow on a machine with many containers.
+    let is_own = ip.is_loopback()
+        || source == Some(ip)
+        || nix::ifaddrs::getifaddrs().into_iter().flatten().any(|it| ip_of(&it) == Some(ip));
+    if is_own { Some(ip) } else { source.or_else(|| routed_address(&[])) }
+}
+
+/// Whether a port that was bound to `old` alone may be bound to `new` without the user's word. One
+/// that was kept from the internet must stay so.
+pub(super) fn may_replace(old: IpAddr, new: IpAddr) -> bool {
+    let is_private = |ip: IpAddr| match ip {
+        // VPNs use the shared range 100.64.0.0/10.
+        IpAddr::V4(ip) => ip.is_private() || matches!(ip.octets(), [100, 64..=127, ..]),
+        IpAddr::V6(ip) => ip.is_unique_local(),
+    };
+    is_private(new) || !is_private(old)
 }
 
 /// Connecting a UDP socket only chooses the route. Nothing is sent.
@@ -235,6 +249,15 @@ mod tests {
                     assert!(expected.contains(' ') && err.to_string().contains(expected), "{err}")
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_private_port_does_not_move_to_a_public_address() {
+        let may = |old: &str, new: &str| may_replace(old.parse().unwrap(), new.parse().unwrap());
+        assert!(may("10.0.0.1", "10.1.0.1") && may("203.0.113.1", "203.0.113.2"));
+        for old in ["10.0.0.1", "100.100.0.1", "fd00::1"] {
+            assert!(!may(old, "203.0.113.2"), "{old}");
         }
     }
 

@@ -6,22 +6,22 @@
 
 use super::context::Context;
 use super::error::LifecycleError;
-use super::member;
-use super::record::NodeRecord;
+use super::record::{FormerAddress, NodeRecord};
 use super::state::{Member, State};
+use super::{member, relocation};
 use crate::machine::Ports;
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, select_ok};
-use shoal_agent::agent::SessionState;
 use shoal_agent::disk::AgentRecord;
 use shoal_agent::runtime::ContainerPhase;
 use shoal_model::clones::{Admission, AdmitMachine};
 use shoal_model::error::chain;
 use shoal_model::id::BootId;
 use shoal_model::rpc::Method;
+use shoal_model::session::ManagerPeer;
 use shoal_transport::{Expect, call};
 use std::future::pending;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -34,12 +34,24 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 const UNDECIDED_PAUSE: Duration = Duration::from_millis(250);
 /// The pause between two questions of a machine that is kept out.
 const KEPT_OUT_PAUSE: Duration = Duration::from_secs(1);
+/// How often a running node looks whether its machine still has its address.
+const ADDRESS_PERIOD: Duration = Duration::from_secs(4);
+/// A session that outlasts the loss of an address by this long runs from the new one.
+const SESSION_PROOF: Duration = Duration::from_secs(30);
+/// How long a node minds its former address. The provider gives that to a stranger sooner or later.
+const FORMER_ADDRESS_KEPT: Duration = Duration::from_secs(3_600);
 
 /// What has become known about this machine.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum MachineVerdict {
-    /// It is the node, at a new address.
-    Moved,
+    /// A leader takes it for the node at its new address, on the route to this one.
+    Moved(IpAddr),
+    /// It leads at this new address, and nothing shows that the node lives elsewhere.
+    Unopposed(IpAddr),
+    /// The node is to have this address: the operator has said so, or the machine has it back.
+    Placed(IpAddr),
+    /// It has had its new address for long enough to forget the former one.
+    Settled,
     Refused,
     /// It was kept out, and is the node now. The leader sees it at this address.
     Chosen(IpAddr),
@@ -55,8 +67,9 @@ pub(super) async fn check_start(
     let mut heard_at = Instant::now();
     while record.mark.is_none() && node.has_moved(record) && heard_at.elapsed() < SILENCE_MAX {
         match ask_anybody(node, ports, record).await {
-            Some(Admission::Granted { .. }) => {
-                note_address(node, record);
+            Some(Admission::Granted { addr }) => {
+                follow_machine(node, record, addr);
+                note(node, record);
                 return None;
             }
             Some(Admission::Refused) => return Some(node.options.boot),
@@ -64,6 +77,11 @@ pub(super) async fn check_start(
             None => {}
         }
         sleep(UNDECIDED_PAUSE).await;
+    }
+    let is_unnoted = record.local_addr.is_none() || record.hardware_id != node.hardware_id();
+    if is_unnoted && record.mark.is_none() && !node.has_moved(record) {
+        node.claim(record);
+        note(node, record);
     }
     record.mark
 }
@@ -74,6 +92,7 @@ pub(super) async fn next_verdict(node: &Context, state: &State) -> MachineVerdic
         State::Active(member, _) => tokio::select! {
             biased;
             () = member.agent.refused_as_clone() => MachineVerdict::Refused,
+            ip = named_address(node) => MachineVerdict::Placed(ip),
             verdict = verdict_on_address(node, member) => verdict,
         },
         State::KeptOut(ports, record) => loop {
@@ -94,27 +113,165 @@ pub(super) async fn next_verdict(node: &Context, state: &State) -> MachineVerdic
     }
 }
 
-/// For a machine that has started at a new address without an answer.
+async fn named_address(node: &Context) -> IpAddr {
+    let mut named = node.directions.own.subscribe();
+    let ip = named.wait_for(Option::is_some).await.ok().and_then(|ip| *ip);
+    match ip {
+        Some(ip) => ip,
+        None => pending().await,
+    }
+}
+
 async fn verdict_on_address(node: &Context, member: &Member) -> MachineVerdict {
-    let record = NodeRecord::load(&node.options.data_root).ok().flatten();
-    let Some(record) = record.filter(|record| node.has_moved(record)) else {
+    let Ok(Some(record)) = NodeRecord::load(&node.options.data_root) else {
         return pending().await;
     };
-    while !matches!(*member.agent.session_state().borrow(), SessionState::Open { .. }) {
-        if ask_original(node, &*member.ports, &record).await.is_some() {
-            return MachineVerdict::Refused;
+    tokio::select! {
+        biased;
+        verdict = watch_former_address(node, member, record.former) => verdict,
+        verdict = watch_address(node, member, &record) => verdict,
+    }
+}
+
+/// For a machine that has started at a new address without an answer, or gets one while it runs.
+async fn watch_address(node: &Context, member: &Member, record: &NodeRecord) -> MachineVerdict {
+    // Ports that were bound to a lost address have opened on another.
+    let listen = record.listen.ip();
+    let is_misplaced = !listen.is_unspecified() && node.has_moved(record);
+    // At the start, `check_start` has asked for long enough.
+    let mut patience = Duration::ZERO;
+    loop {
+        if node.has_moved(record) {
+            let verdict = tokio::select! {
+                biased;
+                verdict = await_answer(node, member, record) => Some(verdict),
+                verdict = await_silence(node, record, patience) => verdict,
+            };
+            if let Some(verdict) = verdict {
+                return verdict;
+            }
+        } else if is_misplaced {
+            return MachineVerdict::Placed(record.advertise.ip());
+        }
+        patience = SILENCE_MAX;
+        shoal_spawn::beat::pause(ADDRESS_PERIOD).await;
+    }
+}
+
+async fn await_answer(node: &Context, member: &Member, record: &NodeRecord) -> MachineVerdict {
+    let began = Instant::now();
+    loop {
+        match (ask_anybody(node, &*member.ports, record).await, member.leader_addr()) {
+            (Some(Admission::Refused), _) => return MachineVerdict::Refused,
+            (Some(Admission::Granted { addr }), _) => return MachineVerdict::Moved(addr),
+            // The leader is too old for the question.
+            (None, Some(leader)) if began.elapsed() > SESSION_PROOF => {
+                return MachineVerdict::Moved(leader.ip());
+            }
+            (Some(Admission::Pending) | None, _) => sleep(UNDECIDED_PAUSE).await,
+        }
+    }
+}
+
+/// Returns `None` once the machine has its old address again, or none at all.
+async fn await_silence(
+    node: &Context,
+    record: &NodeRecord,
+    patience: Duration,
+) -> Option<MachineVerdict> {
+    let began = Instant::now();
+    // A NAT's address may lead here as it did before, which the node's own leader then shows.
+    let patience = if record.advertises_own_address() { patience } else { SILENCE_MAX };
+    loop {
+        let ip = node.address_for(record.advertise.ip()).filter(|_| node.has_moved(record))?;
+        if record.may_listen_on(ip)
+            && began.elapsed() >= patience
+            && relocation::is_unopposed(node, record).await
+        {
+            return Some(MachineVerdict::Unopposed(ip));
         }
         sleep(UNDECIDED_PAUSE).await;
     }
-    MachineVerdict::Moved
 }
 
-/// Records that the node is at the machine's present address. Without that, it only asks again.
-pub(super) fn note_address(node: &Context, record: &mut NodeRecord) {
-    record.local_addr = node.local_address(record.advertise);
+/// After a move, the original may still turn up, a slow interface may bring the address back, and
+/// other nodes may still call there.
+async fn watch_former_address(
+    node: &Context,
+    member: &Member,
+    former: Option<FormerAddress>,
+) -> MachineVerdict {
+    let Some(FormerAddress { addr, is_presumed_off }) = former else { return pending().await };
+    let began = Instant::now();
+    let pause = || sleep((began.elapsed() / 10).clamp(UNDECIDED_PAUSE, ADDRESS_PERIOD));
+    let calling = async {
+        while began.elapsed() < FORMER_ADDRESS_KEPT {
+            relocation::call_back(node).await;
+            pause().await;
+        }
+    };
+    let watching = async {
+        while !node.has_address(addr.ip()) {
+            if is_presumed_off && ask_original(node, &*member.ports, addr).await.is_some() {
+                return MachineVerdict::Refused;
+            }
+            pause().await;
+        }
+        MachineVerdict::Placed(addr.ip())
+    };
+    tokio::select! {
+        biased;
+        verdict = watching => verdict,
+        () = calling => MachineVerdict::Settled,
+    }
+}
+
+/// Acts on a verdict about the address of an active node. If the node has to start again for that,
+/// it is then [`State::Pending`], and its tasks run on.
+pub(super) async fn settle_address(
+    node: &Context,
+    mut record: NodeRecord,
+    verdict: MachineVerdict,
+) {
+    let before = record.advertise;
+    match verdict {
+        MachineVerdict::Moved(peer) => follow_machine(node, &mut record, peer),
+        MachineVerdict::Unopposed(ip) => {
+            relocation::move_to(node, &mut record, ip);
+            let is_alone = node.state.manager().is_some_and(|it| it.managers().len() == 1);
+            record.former.iter_mut().for_each(|former| former.is_presumed_off = is_alone);
+        }
+        MachineVerdict::Placed(ip) => relocation::move_to(node, &mut record, ip),
+        MachineVerdict::Settled => record.former = None,
+        MachineVerdict::Refused | MachineVerdict::Chosen(_) => return,
+    }
+    let must_restart = record.advertise != before || matches!(verdict, MachineVerdict::Placed(_));
+    if note(node, &record) && must_restart {
+        if node.state.get().member().is_some_and(|member| member.leader_addr().is_some()) {
+            member::announce_restart(node).await;
+        }
+        member::stop(node).await;
+        node.directions.own.send_replace(None);
+    }
+}
+
+/// Takes the machine's address on its route to `peer`. A NAT's address stays as the user gave it.
+fn follow_machine(node: &Context, record: &mut NodeRecord, peer: IpAddr) {
+    match node.address_for(peer).filter(|ip| record.may_listen_on(*ip)) {
+        Some(ip) if record.advertises_own_address() && node.has_moved(record) => {
+            relocation::move_to(node, record, ip);
+        }
+        _ => node.claim(record),
+    }
+}
+
+/// Returns whether the record was saved. Without that, the machine only asks again.
+fn note(node: &Context, record: &NodeRecord) -> bool {
     if let Err(err) = record.save(&node.options.data_root) {
         tracing::warn!(err = %chain(&err), "failed to record the new address of this machine");
+        return false;
     }
+    true
 }
 
 /// Stops a starting or active node, and enters [`State::KeptOut`]. No data is removed.
@@ -124,6 +281,10 @@ pub(super) async fn keep_out(
     mark: BootId,
 ) -> Result<(), LifecycleError> {
     tracing::error!(%mark, "another machine is this node; staying out of the cluster");
+    if let Some(former) = record.former.take().filter(|former| former.is_presumed_off) {
+        record.advertise = former.addr;
+        record.local_addr = Some(former.addr.ip());
+    }
     if record.mark.replace(mark).is_none()
         && let Err(err) = record.save(&node.options.data_root)
     {
@@ -134,7 +295,7 @@ pub(super) async fn keep_out(
     stop_tasks(node).await;
     let identity = node.files.identity.load()?;
     let identity = identity.ok_or_else(|| node.files.identity.missing_certificate())?;
-    let ports = member::open_ports(node, record.listen, identity.key(), Some(identity.clone()))?;
+    let ports = member::reopen_ports(node, record.listen, &identity)?;
     node.state.set(State::KeptOut(ports, Arc::new(record)));
     Ok(())
 }
@@ -147,9 +308,7 @@ pub(super) async fn let_in(
     addr: IpAddr,
 ) -> Result<(), LifecycleError> {
     if node.has_moved(&record) {
-        record.advertise.set_ip(addr);
-        record.data_path_addr = None;
-        record.local_addr = node.local_address(record.advertise);
+        relocation::move_to(node, &mut record, addr);
     }
     record.mark = None;
     record.save(&node.options.data_root)?;
@@ -175,18 +334,22 @@ pub(super) async fn ask_anybody(
 ) -> Option<Admission> {
     tokio::select! {
         biased;
-        Some(answer) = ask_original(node, ports, record) => Some(answer),
+        Some(answer) = ask_original(node, ports, record.advertise) => Some(answer),
         Some(answer) = ask_leader(node, ports, record, false) => Some(answer),
         else => None,
     }
 }
 
-/// Looks for another machine with this key at the node's advertised address. That needs no leader.
-async fn ask_original(node: &Context, ports: &dyn Ports, record: &NodeRecord) -> Option<Admission> {
+/// Looks for another machine with this key at an address of the node. That needs no leader.
+pub(super) async fn ask_original(
+    node: &Context,
+    ports: &dyn Ports,
+    addr: SocketAddr,
+) -> Option<Admission> {
     let own = ports.identity().current()?;
     let expect = Expect::Node(own.node_id(), Some(own.peer().public_key_digest));
     let calls = ports.calls();
-    let asked = call(&*calls, record.advertise, expect, Method::Boot, &(), ANSWER_DEADLINE);
+    let asked = call(&*calls, addr, expect, Method::Boot, &(), ANSWER_DEADLINE);
     let boot: BootId = asked.await.ok()?;
     (boot != node.options.boot).then_some(Admission::Refused)
 }
@@ -198,18 +361,31 @@ pub(super) async fn ask_leader(
     record: &NodeRecord,
     is_leaving: bool,
 ) -> Option<Admission> {
-    let disk = node.machine.agent_disk(&node.files.agent_folder());
-    let known = AgentRecord::load(&*disk).await.unwrap_or_default().managers;
-    let managers = [&known, &record.managers].into_iter().find(|list| !list.is_empty())?;
+    let managers = known_managers(node, record).await;
+    if managers.is_empty() {
+        return None;
+    }
+    let own = ports.identity().current()?.node_id();
     let request = AdmitMachine { boot: node.options.boot, mark: record.mark, is_leaving };
     let calls = ports.calls();
     let mut asked = Vec::new();
-    for peer in managers {
-        let (addr, expect) = (peer.addr, Expect::listed(peer));
+    for peer in &managers {
+        // A clone that has led for a while has listed itself in the place of its original.
+        let addr = if peer.node_id == own { record.advertise } else { peer.addr };
+        let expect = Expect::listed(peer);
         asked.push(
             call(&*calls, addr, expect, Method::AdmitMachine, &request, ANSWER_DEADLINE).boxed(),
         );
     }
     let (answer, _) = select_ok(asked).await.ok()?;
     Some(answer)
+}
+
+async fn known_managers(node: &Context, record: &NodeRecord) -> Vec<ManagerPeer> {
+    if let Some(member) = node.state.get().member() {
+        return member.managers();
+    }
+    let disk = node.machine.agent_disk(&node.files.agent_folder());
+    let known = AgentRecord::load(&*disk).await.unwrap_or_default().managers;
+    if known.is_empty() { record.managers.clone() } else { known }
 }

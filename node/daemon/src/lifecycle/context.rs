@@ -1,8 +1,10 @@
 //! The values that all transitions and loops of a node share.
 
+use super::address::CONTROL_PORT;
 use super::files::NodeFiles;
 use super::record::NodeRecord;
 use super::state::SharedState;
+use super::whereabouts::Directions;
 use crate::machine::Machine;
 use crate::options::NodeOptions;
 use std::net::{IpAddr, SocketAddr};
@@ -14,6 +16,7 @@ pub(super) struct Context {
     pub(super) machine: Arc<dyn Machine>,
     pub(super) files: NodeFiles,
     pub(super) state: SharedState,
+    pub(super) directions: Arc<Directions>,
     /// Held from asking for the unlock key until it is used, so that an older answer never follows
     /// a newer one.
     pub(super) seal_turn: Mutex<()>,
@@ -28,6 +31,26 @@ impl Context {
     /// See [`crate::Ports::local_address`]. `None` while the ports are closed.
     pub(super) fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr> {
         self.state.get().ports()?.local_address(advertised)
+    }
+
+    pub(super) fn has_address(&self, ip: IpAddr) -> bool {
+        self.local_address(SocketAddr::new(ip, CONTROL_PORT)) == Some(ip)
+    }
+
+    /// The address at which `peer` can reach this machine. The daemon's setting may be outdated.
+    pub(super) fn address_for(&self, peer: IpAddr) -> Option<IpAddr> {
+        let configured = self.options.advertise.filter(|ip| self.has_address(*ip));
+        configured.or_else(|| self.local_address(SocketAddr::new(peer, CONTROL_PORT)))
+    }
+
+    pub(super) fn hardware_id(&self) -> Option<String> {
+        self.state.get().ports()?.hardware_id()
+    }
+
+    /// Writes into the record that this machine, at its present address, is the node.
+    pub(super) fn claim(&self, record: &mut NodeRecord) {
+        record.local_addr = self.local_address(record.advertise);
+        record.hardware_id = self.hardware_id();
     }
 
     /// Whether the machine has another address than the node had. It may then be a clone.

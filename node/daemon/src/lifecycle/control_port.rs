@@ -1,22 +1,35 @@
 //! Hands the streams of the control port to the manager, if one runs.
 
 use super::state::SharedState;
+use super::whereabouts::Directions;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_model::id::BootId;
+use shoal_model::relocation::Relocation;
 use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
 use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream};
+use std::sync::Arc;
 use tokio::runtime::Handle;
 
 /// Serves the control port. Only Raft's own messages are worked on where they arrive, on the
 /// real-time thread; everything else moves to the ordinary runtime.
 pub(super) struct ControlHandler {
     pub(super) state: SharedState,
+    pub(super) directions: Arc<Directions>,
     pub(super) boot: BootId,
     pub(super) ordinary: Handle,
 }
 
 impl ControlHandler {
+    async fn relocate(&self, peer: Peer, mut stream: RpcStream) {
+        if let Ok(Some(request)) = stream.recv::<Relocation>().await {
+            let answer =
+                self.directions.answer(&self.state.get(), peer.identity.as_ref(), &request);
+            // A caller that is gone needs no answer.
+            drop(stream.reply(&answer).await);
+        }
+    }
+
     /// Lets a clone of this machine find out that it is one.
     async fn name_boot(&self, peer: Peer, mut stream: RpcStream) {
         let own = self.state.get().member().and_then(|member| member.ports.identity().current());
@@ -37,6 +50,9 @@ impl RpcHandler for ControlHandler {
     async fn handle(&self, peer: Peer, method: Method, stream: RpcStream) {
         if method == Method::Boot {
             return self.name_boot(peer, stream).await;
+        }
+        if method == Method::Relocate {
+            return self.relocate(peer, stream).await;
         }
         let Some(manager) = self.state.manager() else {
             // Raft's replies have no place for this error, and the leader would report them as

@@ -4,8 +4,9 @@
 use super::context::Context;
 use super::error::LifecycleError;
 use super::files::NodeFiles;
+use super::record::NodeRecord;
 use super::state::{SharedState, State};
-use super::{autolock, clones, entrance, member, recovery, transitions};
+use super::{autolock, clones, entrance, member, recovery, regroup, transitions};
 use crate::machine::Machine;
 use crate::options::NodeOptions;
 use futures_util::future::BoxFuture;
@@ -18,6 +19,7 @@ use shoal_model::NodeId;
 use shoal_model::cluster::UnlockKey;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_wire::v1::cluster::StateSummary;
+use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +35,11 @@ const RETURN_RETRY_MAX: Duration = Duration::from_secs(30);
 /// How long after the daemon's start requests wait for the node's return, as in Docker.
 const RETURN_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// The pause after acting on a verdict, which comes again if the disk has not taken it.
+/// The pause after a verdict that has changed no state. It comes again if the disk is full.
 const VERDICT_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a member gives in the place of a join token.
+const NO_TOKEN: &str = "none";
 
 /// A handle to a node's cluster membership. Clones control the same node.
 #[derive(Clone)]
@@ -68,6 +73,7 @@ impl Lifecycle {
             machine,
             files,
             state,
+            directions: Arc::default(),
             seal_turn: Mutex::default(),
             role_turn: Mutex::default(),
             role_turn_wanted: Default::default(),
@@ -106,8 +112,8 @@ impl Lifecycle {
         })
     }
 
-    /// Takes this machine out of the cluster when another one is its node, and back in when it is
-    /// chosen. Never returns.
+    /// Takes this machine out of the cluster when another one is its node, back in when it is
+    /// chosen, and to its new address. Never returns.
     fn follow_verdicts(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {
@@ -119,6 +125,7 @@ impl Lifecycle {
                     verdict = async { clones::next_verdict(&this.node, &this.state()).await } => verdict,
                 };
                 let node = this.node.clone();
+                let state = Arc::downgrade(&this.state());
                 let obeyed = this.run(Box::pin(async move {
                     transitions::obey(&node, verdict).await;
                     Ok(())
@@ -126,7 +133,9 @@ impl Lifecycle {
                 if obeyed.await.is_ok() {
                     this.resume().await;
                 }
-                tokio::time::sleep(VERDICT_PAUSE).await;
+                if state.upgrade().is_some_and(|before| Arc::ptr_eq(&before, &this.state())) {
+                    tokio::time::sleep(VERDICT_PAUSE).await;
+                }
             }
         })
     }
@@ -145,9 +154,30 @@ impl Lifecycle {
     }
 
     /// Joins a cluster. A node that could not resume may join too, and keeps its identity.
+    /// Without a token, a manager takes the addresses as the new ones of its cluster's nodes.
     pub fn join(&self, options: JoinOptions) -> BoxFuture<'static, Result<(), RpcError>> {
         let node = self.node.clone();
-        self.run(Box::pin(async move { transitions::join(&node, options).await }))
+        let may_regroup = options.token.0 == NO_TOKEN && self.manager().is_some();
+        let remotes = options.remote_addrs.clone();
+        let joining = self.run(Box::pin(async move { transitions::join(&node, options).await }));
+        if !may_regroup {
+            return joining;
+        }
+        let node = self.node.clone();
+        Box::pin(async move {
+            // One address may also be that of a manager which this one has never known.
+            if remotes.len() == 1 && joining.await.is_ok() {
+                return Ok(());
+            }
+            regroup::run(&node, &remotes).await
+        })
+    }
+
+    /// The address that the cluster has for this node, if the machine no longer has it.
+    pub(crate) fn lost_address(&self) -> Option<IpAddr> {
+        let ip = self.state().member()?.advertise.ip();
+        let record = NodeRecord::load(&self.node.options.data_root).ok()??;
+        (record.advertises_own_address() && self.node.has_moved(&record)).then_some(ip)
     }
 
     /// Leaves the cluster for good. A manager, or a node that could not resume, needs `force`.

@@ -5,7 +5,7 @@ use super::control_port::ControlHandler;
 use super::error::LifecycleError;
 use super::record::NodeRecord;
 use super::state::{Member, Role, State};
-use super::{certificate, role};
+use super::{address, certificate, role};
 use crate::machine::{MeshPlace, PortError, PortOptions, Ports};
 use crate::options::pairs;
 use futures_util::FutureExt as _;
@@ -49,6 +49,7 @@ pub(super) fn open_ports(
         identity: IdentityHandle::new(identity),
         control: Arc::new(ControlHandler {
             state: node.state.clone(),
+            directions: node.directions.clone(),
             boot: node.options.boot,
             ordinary: Handle::current(),
         }),
@@ -57,6 +58,23 @@ pub(super) fn open_ports(
     })?;
     node.state.set(State::Starting(ports.clone(), Role::Worker));
     Ok(ports)
+}
+
+/// [`open_ports`] for a former member. If it has listened on one address, which the machine has
+/// lost, it listens on the new one.
+pub(super) fn reopen_ports(
+    node: &Context,
+    listen: SocketAddr,
+    identity: &Identity,
+) -> Result<Arc<dyn Ports>, PortError> {
+    let open = |listen| open_ports(node, listen, identity.key(), Some(identity.clone()));
+    let old = listen.ip();
+    open(listen).or_else(|err| match address::local_address(listen) {
+        Some(new) if !old.is_unspecified() && new != old && address::may_replace(old, new) => {
+            open(SocketAddr::new(new, listen.port()))
+        }
+        _ => Err(err),
+    })
 }
 
 /// Goes from [`State::Starting`] to [`State::Active`].

@@ -18,9 +18,12 @@ mod leaving;
 mod member;
 mod record;
 mod recovery;
+mod regroup;
+mod relocation;
 mod role;
 mod state;
 mod transitions;
+mod whereabouts;
 
 pub(crate) use address::{local_address, parse as parse_address};
 pub use certificate::join_token;

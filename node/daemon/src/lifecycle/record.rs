@@ -60,6 +60,20 @@ pub(crate) struct NodeRecord {
     /// Set while another machine is this node: see [`shoal_model::clones`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mark: Option<BootId>,
+    /// The [`crate::Ports::hardware_id`] of the machine that had `local_addr`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) hardware_id: Option<String>,
+    /// Set for a while after the node has lost its address, and taken another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) former: Option<FormerAddress>,
+}
+
+/// The address that a node has advertised before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FormerAddress {
+    pub(crate) addr: SocketAddr,
+    /// Neither other managers nor the operator have said that this machine is the node.
+    pub(crate) is_presumed_off: bool,
 }
 
 impl NodeRecord {
@@ -79,7 +93,19 @@ impl NodeRecord {
             data_path_addr: None,
             local_addr: None,
             mark: None,
+            hardware_id: None,
+            former: None,
         }
+    }
+
+    /// Whether the control port may follow the machine to `ip` without the user's word.
+    pub(crate) fn may_listen_on(&self, ip: IpAddr) -> bool {
+        self.listen.ip().is_unspecified() || super::address::may_replace(self.listen.ip(), ip)
+    }
+
+    /// Whether the advertised address is known to have been the machine's own, and not a NAT's.
+    pub(crate) fn advertises_own_address(&self) -> bool {
+        self.local_addr == Some(self.advertise.ip())
     }
 
     /// The bulk port's public address. If it is the port after the control port, the same is

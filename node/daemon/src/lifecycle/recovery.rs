@@ -136,7 +136,7 @@ fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Resu
             .map_err(LifecycleError::Address)?;
     if wanted != member.advertise {
         return invalid(format!(
-            "`AdvertiseAddr`: {wanted}: the other nodes expect this manager at {}: use that address, or leave it out",
+            "`AdvertiseAddr`: {wanted}: this manager advertises {}: leave the address out, or change it first with `shoal join --token none {wanted}`",
             member.advertise
         ));
     }

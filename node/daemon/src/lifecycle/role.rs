@@ -4,6 +4,7 @@
 use super::autolock;
 use super::context::Context;
 use super::state::{Member, Role};
+use super::whereabouts::Detouring;
 use crate::machine::Ports;
 use shoal_backoff::Backoff;
 use shoal_manager::manager::{ManagerError, Newcomer, RaftJoinError};
@@ -150,7 +151,10 @@ pub(super) async fn start_manager(
         start,
         timing: Timing::default(),
         placement: ports.placement(),
-        connector: ports.control(),
+        connector: Arc::new(Detouring {
+            inner: ports.control(),
+            directions: node.directions.clone(),
+        }),
         disk: node.machine.raft_disk(),
         clock: node.machine.wall_clock(),
         ids: node.machine.ids(),

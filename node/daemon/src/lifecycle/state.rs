@@ -156,6 +156,12 @@ impl Member {
         if known.is_empty() { self.seeds.clone() } else { known }
     }
 
+    /// Where the leader is, while this node has a session with it.
+    pub(super) fn leader_addr(&self) -> Option<SocketAddr> {
+        let session = *self.agent.session_state().borrow();
+        if let SessionState::Open { addr, .. } = session { Some(addr) } else { None }
+    }
+
     fn local(&self, role: &Role) -> LocalNode {
         let removed = *self.agent.session_state().borrow() == SessionState::Removed;
         LocalNode {

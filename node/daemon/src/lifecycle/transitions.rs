@@ -41,16 +41,14 @@ pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<No
 }
 
 /// Gives a manager's clone the place of an original that no longer answers. The clone is kept out,
-/// or is an only manager that has never met its original.
+/// or is a manager at a new address that no node has reached.
 async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<(), RpcError> {
     let state = node.state.get();
     let stored = NodeRecord::load(&node.options.data_root).ok().flatten();
     let (ports, record) = match (&*state, &stored) {
         (State::KeptOut(ports, record), _) => (ports, &**record),
         (State::Active(member, Role::Manager(manager)), Some(record))
-            if node.has_moved(record)
-                && !manager.is_reached()
-                && manager.consensus().members().len() == 1 =>
+            if node.has_moved(record) && !manager.is_reached() =>
         {
             (&member.ports, record)
         }
@@ -70,7 +68,8 @@ async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<
     let (_, advertise) =
         address::choose(&node.options, &options.listen_addr, &options.advertise_addr, &[])
             .map_err(LifecycleError::from)?;
-    clones::let_in(node, record, advertise.ip()).await?;
+    let present = node.address_for(advertise.ip()).filter(|_| options.advertise_addr.is_empty());
+    clones::let_in(node, record, present.unwrap_or(advertise.ip())).await?;
     if let Err(error) = try_resume(node).await {
         strand(node, &error).await;
         return Err(error.into());
@@ -83,9 +82,6 @@ pub(super) async fn obey(node: &Context, verdict: MachineVerdict) {
     let is_active = node.state.get().member().is_some();
     let is_kept_out = matches!(*node.state.get(), State::KeptOut(..));
     let outcome = match (verdict, NodeRecord::load(&node.options.data_root)) {
-        (MachineVerdict::Moved, Ok(Some(mut record))) => {
-            return clones::note_address(node, &mut record);
-        }
         (MachineVerdict::Refused, Ok(Some(record))) if is_active => {
             clones::keep_out(node, record, node.options.boot).await
         }
@@ -93,6 +89,9 @@ pub(super) async fn obey(node: &Context, verdict: MachineVerdict) {
             clones::let_in(node, record, addr).await
         }
         (MachineVerdict::Refused | MachineVerdict::Chosen(_), Err(err)) => Err(err.into()),
+        (_, Ok(Some(record))) if is_active => {
+            return clones::settle_address(node, record, verdict).await;
+        }
         _ => Ok(()),
     };
     if let Err(error) = outcome {
@@ -133,6 +132,7 @@ async fn try_restore(
     let mut record = NodeRecord::new(listen, advertise, plan.certificate.managers);
     record.data_path_port = plan.certificate.data_path_port;
     record.data_path_addr = data_path_addr;
+    node.claim(&mut record);
     record.save(&node.options.data_root)?;
     role::start_manager(node, &*ports, identity.node_id(), advertise, Start::Join(Vec::new()))
         .await?;
@@ -188,6 +188,7 @@ async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, L
     let mut record = NodeRecord::new(listen, advertise, founding.certificate.managers);
     record.data_path_port = founding.certificate.data_path_port;
     record.data_path_addr = data_path_addr;
+    node.claim(&mut record);
     record.save(&node.options.data_root)?;
     member::start(node, ports, &identity, record).await?;
     Ok(node_id)
@@ -296,6 +297,7 @@ async fn try_join(
     let mut record = NodeRecord::new(listen, advertise, response.managers.clone());
     record.data_path_port = response.data_path_port;
     record.data_path_addr = data_path_addr;
+    node.claim(&mut record);
     record.save(&node.options.data_root)?;
     if stranded {
         come_back(node, ports, &identity, record).await?;
@@ -429,7 +431,7 @@ async fn try_resume(node: &Arc<Context>) -> Result<(), LifecycleError> {
     let Some(mut record) = record else {
         return become_alone(node, node.files.discard());
     };
-    let ports = member::open_ports(node, record.listen, identity.key(), Some(identity.clone()))?;
+    let ports = member::reopen_ports(node, record.listen, &identity)?;
     if let Some(mark) = clones::check_start(node, &*ports, &mut record).await {
         drop(ports);
         return clones::keep_out(node, record, mark).await;

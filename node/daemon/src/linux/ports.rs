@@ -114,6 +114,11 @@ impl Ports for QuicPorts {
         crate::lifecycle::local_address(advertised)
     }
 
+    fn hardware_id(&self) -> Option<String> {
+        let id = std::fs::read_to_string("/sys/class/dmi/id/product_uuid").ok()?;
+        Some(id.trim().to_ascii_lowercase())
+    }
+
     fn control(&self) -> Arc<dyn Connector> {
         Arc::new(self.control.clone())
     }

@@ -137,9 +137,10 @@ async fn join(State(api): State<Api>, Typed(body, at): Typed<JoinRequest>) -> Ap
         LocalState::Error(_) => api.lifecycle.join(options).await?,
         // A member that has lost its managers may be shown the way. Any other gets Docker's
         // refusal.
-        LocalState::Active => {
-            api.lifecycle.join(options).await.or_else(|_| require_no_cluster(&api))?
-        }
+        LocalState::Active => match api.lifecycle.join(options).await {
+            Err(err) if err.code != ErrorCode::Unavailable => require_no_cluster(&api)?,
+            joined => joined?,
+        },
         LocalState::Inactive | LocalState::Pending | LocalState::Locked => {
             require_no_cluster(&api)?;
             api.lifecycle.join(options).await?;

@@ -1,0 +1,100 @@
+//! Gives a node the new address of its machine, and tells the nodes that have lost their managers.
+//! `clones` decides whether the machine may have the node.
+
+use super::context::Context;
+use super::record::{FormerAddress, NodeRecord};
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+use shoal_model::relocation::{Relocation, Whereabouts};
+use shoal_model::rpc::Method;
+use shoal_model::{Node, NodeId, NodeState};
+use shoal_transport::{Expect, call};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+/// The longest time for one node's answer.
+const RELOCATION_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Where nodes have answered, if the store may have other addresses.
+pub(super) type Sightings = BTreeMap<NodeId, SocketAddr>;
+
+/// Makes the record advertise `ip`. That counts from the member's next start.
+pub(super) fn move_to(node: &Context, record: &mut NodeRecord, ip: IpAddr) {
+    let old = record.advertise;
+    record.advertise.set_ip(ip);
+    node.claim(record);
+    if old.ip() == ip {
+        return;
+    }
+    tracing::warn!(from = %old.ip(), to = %ip, "this node has a new address");
+    let listen = record.listen.ip();
+    if listen.is_unspecified() {
+        if ip.is_ipv6() {
+            record.listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
+        }
+    } else if listen == old.ip() || !node.has_address(listen) {
+        record.listen.set_ip(record.local_addr.unwrap_or(ip));
+    }
+    record.data_path_addr.take_if(|addr| !node.has_address(*addr));
+    let former = FormerAddress { addr: old, is_presumed_off: false };
+    record.former = (!node.has_address(old.ip())).then_some(former);
+}
+
+/// Whether a manager that leads at a new address may take that address by itself, once its old one
+/// has stayed silent.
+pub(super) async fn is_unopposed(node: &Context, record: &NodeRecord) -> bool {
+    let Ok((manager, own)) = node.state.get().require_manager() else { return false };
+    // A firewall may be all that hides the original from a clone.
+    let is_same_machine = record.hardware_id.is_none() || record.hardware_id == node.hardware_id();
+    if manager.leader() != Some(own) || !is_same_machine {
+        return false;
+    }
+    if manager.store().view().nodes().count() == 1 {
+        return true;
+    }
+    if !record.advertises_own_address() {
+        return false;
+    }
+    let answers = tell(node, &Sightings::new(), &Relocation::Ask, |_| true).await;
+    !answers.is_empty() && answers.iter().all(|answer| !answer.has_leader)
+}
+
+/// If this node leads, it tells itself and the nodes that are not ready where the managers are.
+pub(super) async fn call_back(node: &Context) {
+    let Ok((manager, own)) = node.state.get().require_manager() else { return };
+    if manager.leader() == Some(own) {
+        let request = Relocation::Follow(manager.managers());
+        node.directions.follow(&node.state.get(), &request);
+        tell(node, &Sightings::new(), &request, |it| it.status.state != NodeState::Ready).await;
+    }
+}
+
+/// Sends the request to the other nodes that are `wanted`, and returns the answers that come.
+pub(super) async fn tell(
+    node: &Context,
+    sightings: &Sightings,
+    request: &Relocation,
+    wanted: fn(&Node) -> bool,
+) -> Vec<Whereabouts> {
+    let mut asked = Vec::new();
+    if let Ok((manager, own)) = node.state.get().require_manager() {
+        for other in manager.store().view().nodes().filter(|it| it.id != own && wanted(it)) {
+            let stored = other.description.as_ref().and_then(|it| it.control_addr);
+            let Some(addr) = sightings.get(&other.id).copied().or(stored) else { continue };
+            let expect = Expect::Node(other.id, Some(other.public_key_digest));
+            asked.push(send(node, addr, expect, request).boxed());
+        }
+    }
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+pub(super) async fn send(
+    node: &Context,
+    addr: SocketAddr,
+    expect: Expect,
+    request: &Relocation,
+) -> Option<Whereabouts> {
+    let calls = node.state.get().ports()?.calls();
+    call(&*calls, addr, expect, Method::Relocate, request, RELOCATION_DEADLINE).await.ok()
+}
