@@ -39,10 +39,7 @@ pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) ->
     for (platform, demand) in demands(state, wanted) {
         let site = match site(state, &platform) {
             site if !own.admits(&platform) => site,
-            // An image that is for no service is expected on the node that was asked.
-            BuildSite::Node { id, name }
-                if !wanted.services.is_empty() && is_roomier(state, id, caller) =>
-            {
+            BuildSite::Node { id, name } if wanted.may_move && is_roomier(state, id, caller) => {
                 plan.warnings.push(format!(
                     "it is built on node `{name}`, because node `{}` has little free memory",
                     state.node_name(caller)
@@ -306,7 +303,7 @@ mod tests {
         ] {
             let constraints = constraint.split_whitespace().map(str::to_owned).collect();
             let services = vec![ImageUser { constraints, ..ImageUser::default() }];
-            let wanted = WantedBuild { platforms: platforms(named), services };
+            let wanted = WantedBuild { platforms: platforms(named), services, may_move: true };
             let plan = plan_build(&cluster(nodes), NodeId::from_bits(1), &wanted);
             let parts = plan.parts.iter().map(|BuildPart { platform, site }| {
                 let place = match site {
@@ -337,7 +334,11 @@ mod tests {
                 readings.nodes.insert(NodeId::from_bits(number), reading.into());
             }
             let state = cluster(nodes).with_readings(readings.into());
-            let wanted = WantedBuild { services: vec![ImageUser::default()], ..Default::default() };
+            let wanted = WantedBuild {
+                services: vec![ImageUser::default()],
+                may_move: true,
+                ..Default::default()
+            };
             let plan = plan_build(&state, NodeId::from_bits(1), &wanted);
             assert_eq!(
                 [plan.parts.len(), plan.warnings.len()],

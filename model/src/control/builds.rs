@@ -10,6 +10,9 @@ pub struct WantedBuild {
     /// The platforms that the user has named. Without any, the services decide.
     pub platforms: Vec<Platform>,
     pub services: Vec<ImageUser>,
+    /// Another node of the same platform may build it, if the asking one is short of memory.
+    #[serde(default, with = "crate::codec::Added::<10, 427>")]
+    pub may_move: bool,
 }
 
 /// A service that is to run the image.

@@ -43,7 +43,7 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
     if args.check || args.call.as_deref().is_some_and(|name| name != "build") {
         return with_changes_first(async |upload| check_once(client, args, upload).await).await;
     }
-    let wanted = WantedBuild { platforms: args.platform.clone(), services: Vec::new() };
+    let wanted = WantedBuild { platforms: args.platform.clone(), ..WantedBuild::default() };
     let wanted = Vec::from_iter((!args.platform.is_empty()).then_some(wanted));
     let plan = plans(client, wanted).await?.pop().unwrap_or_default();
     let parts = Parts::new(client, args, &plan);
@@ -397,7 +397,7 @@ fn from_input(args: &BuildArgs) -> Result<Packed> {
 }
 
 /// The path of the Dockerfile, the folder that its links must stay in, and its content.
-fn read_dockerfile(args: &BuildArgs) -> Result<(PathBuf, Option<PathBuf>, Vec<u8>)> {
+pub(crate) fn read_dockerfile(args: &BuildArgs) -> Result<(PathBuf, Option<PathBuf>, Vec<u8>)> {
     let dir = Path::new(&args.context);
     let usual = ["Dockerfile", "dockerfile"].into_iter().find(|name| dir.join(name).exists());
     let path =

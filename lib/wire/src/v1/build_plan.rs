@@ -34,6 +34,8 @@ objects! {
         /// its services may run.
         platforms: Vec<String>,
         services: Vec<ImageUser>,
+        /// Another node of the same platform may build it, if this one is short of memory.
+        may_move: bool,
     }
 
     /// A service that is to run an image.

@@ -1,6 +1,7 @@
 //! Builds the images of a stack, equal ones once. A build that succeeds takes two lines, and one
 //! that fails shows its log.
 
+use super::base_images;
 use super::board::Board;
 use super::build_log::BuildLog;
 use super::images::{arguments, exists, in_use};
@@ -84,8 +85,13 @@ pub(super) async fn due(
             "Image {image} exists, so it is not built: add --build to build it from today's code"
         );
     }
-    let wanted = due.iter().map(|build| wanted(build, services)).collect();
-    for (build, plan) in due.iter_mut().zip(plans(client, wanted).await?) {
+    let all = due.iter().map(|build| wanted(build, services)).collect();
+    let coming: Vec<_> = due.iter().flat_map(|due| due.build.tags.iter().cloned()).collect();
+    for (build, mut plan) in due.iter_mut().zip(plans(client, all).await?) {
+        if !base_images::are_on_builders(client, &arguments(&build.build), &plan, &coming).await {
+            let staying = WantedBuild { may_move: false, ..wanted(build, services) };
+            plan = plans(client, vec![staying]).await?.pop().unwrap_or_default();
+        }
         for warning in &plan.warnings {
             warn(format!("image {}: {warning}", build.images.join(", ")));
         }
@@ -117,7 +123,7 @@ fn wanted(due: &DueBuild, services: &[Service]) -> WantedBuild {
     } else {
         arguments(&due.build).platform
     };
-    WantedBuild { platforms, services }
+    WantedBuild { platforms, services, may_move: true }
 }
 
 /// The platforms that the builds give the services' images, where the plan names any.

@@ -2,6 +2,7 @@
 //! deploys it and keeps its versions.
 
 mod allowances;
+mod base_images;
 mod board;
 mod build_log;
 mod builds;

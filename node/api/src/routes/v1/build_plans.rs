@@ -70,7 +70,7 @@ fn read_build(build: wire::WantedBuild) -> ApiResult<WantedBuild> {
         platforms: user.platforms.into_iter().map(platform).collect(),
         volumes: user.volumes,
     });
-    Ok(WantedBuild { platforms, services: services.collect() })
+    Ok(WantedBuild { platforms, services: services.collect(), may_move: build.may_move })
 }
 
 fn write_plan(BuildPlan { parts, warnings }: BuildPlan) -> wire::BuildPlan {
