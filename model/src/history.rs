@@ -27,12 +27,15 @@ pub struct History {
     /// that the cluster makes itself, and those that only bring new data of a secret.
     #[serde(default, with = "Added::<9, 801>")]
     pub deployer: Option<IdentityId>,
+    /// The [`SpecVersion::number_in_stack`] of the current one.
+    #[serde(default, with = "Added::<10, 450>")]
+    pub number_in_stack: Option<u64>,
 }
 
 /// One version of a spec.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpecVersion {
-    /// Counts from 1.
+    /// Counts the specs of the service from 1. People see [`Self::shown_number`].
     pub number: u64,
     pub created_at: Timestamp,
     /// `None` if the cluster made it, as in an automatic rollback.
@@ -40,6 +43,17 @@ pub struct SpecVersion {
     pub rollout: Rollout,
     /// The spec, without its registry credentials.
     pub spec: Arc<ServiceSpec>,
+    /// A stack and its services share one row of numbers. A deployment gives its own, a rollback of
+    /// the service that of the version it restores, and any other change takes the next free one.
+    #[serde(default, with = "Added::<10, 451>")]
+    pub number_in_stack: Option<u64>,
+}
+
+impl SpecVersion {
+    /// The number that people see and type.
+    pub fn shown_number(&self) -> u64 {
+        self.number_in_stack.unwrap_or(self.number)
+    }
 }
 
 /// How far a version was rolled out.
@@ -54,6 +68,11 @@ pub enum Rollout {
 }
 
 impl History {
+    /// The [`SpecVersion::shown_number`] of the current version.
+    pub fn shown_number(&self) -> u64 {
+        self.number_in_stack.unwrap_or(self.replaced + 1)
+    }
+
     /// The newest earlier version that reached every task.
     pub fn last_completed(&self) -> Option<&SpecVersion> {
         self.earlier.iter().rfind(|version| version.rollout == Rollout::Completed)
@@ -62,6 +81,7 @@ impl History {
     /// Adds the version that ends `now`. The last completed one always stays, for `abort`.
     pub fn push(&mut self, version: SpecVersion, now: Timestamp) {
         (self.replaced, self.changed_at, self.author) = (version.number, Some(now), None);
+        self.number_in_stack = None;
         self.earlier.push(version);
         let bytes =
             |all: &[SpecVersion]| codec::encode(all).map_or(usize::MAX, |bytes| bytes.len());

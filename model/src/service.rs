@@ -260,13 +260,13 @@ impl Service {
         })
     }
 
-    /// The number of the version that has [`Self::spec_version`]. The stable side of a canary is
-    /// planned as a service with the earlier count.
+    /// The shown number of the version that has [`Self::spec_version`]. The stable side of a canary
+    /// is planned as a service with the earlier count.
     pub fn version_of_new_tasks(&self) -> u64 {
         let is_stable_side =
             self.canary().is_some_and(|canary| self.spec_version <= canary.stable_version);
         let stable = self.history.last_completed().filter(|_| is_stable_side);
-        stable.map_or(self.history.replaced + 1, |version| version.number)
+        stable.map_or(self.history.shown_number(), SpecVersion::shown_number)
     }
 
     /// The settings of the update or rollback in progress, with the defaults filled in.
@@ -315,6 +315,11 @@ impl Service {
         self.history.earlier.iter().cloned().chain([self.current_version()])
     }
 
+    /// The version that people know by this number. If it has come back, that is its last time.
+    pub fn version_shown_as(&self, number: u64) -> Option<SpecVersion> {
+        self.versions().filter(|version| version.shown_number() == number).last()
+    }
+
     /// Replaces the spec and returns the old one. The history notes whether that has `failed`.
     ///
     /// A return to an earlier image counts as a rollback of the present one, whichever command has
@@ -338,6 +343,7 @@ impl Service {
     fn current_version(&self) -> SpecVersion {
         SpecVersion {
             number: self.history.replaced + 1,
+            number_in_stack: self.history.number_in_stack,
             created_at: self.history.changed_at.unwrap_or(self.meta.created_at),
             author: self.history.author.clone(),
             rollout: match &self.update_status {

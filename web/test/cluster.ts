@@ -170,7 +170,8 @@ async function editAStack(ui: Dashboard) {
   await ui.confirm("stack deploy -c compose.yaml shop");
   await eventually("7/7", () => replicas("shop_queue"));
   await ui.follow("Releases");
-  await see(ui.card("Version 2").locator(".removed"), "replicas: 5");
+  // The earlier changes to shop_web have taken the numbers 2 and 3.
+  await see(ui.card("Version 4").locator(".removed"), "replicas: 5");
   await ui.act("Roll back shop to version 1", "stack rollback --to=1 shop");
   await eventually("5/5", () => replicas("shop_queue"));
 }

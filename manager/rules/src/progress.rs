@@ -96,13 +96,13 @@ pub fn versions(
         return Vec::new();
     };
     let mut old = VersionProgress {
-        number: stable.number,
+        number: stable.shown_number(),
         image: stable.spec.task.container.image.clone(),
         percent: 100_u8.saturating_sub(canary.percent),
         ..VersionProgress::default()
     };
     let mut new = VersionProgress {
-        number: service.history.replaced + 1,
+        number: service.history.shown_number(),
         is_canary: true,
         image: service.spec.task.container.image.clone(),
         percent: canary.percent,

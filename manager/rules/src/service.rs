@@ -31,6 +31,18 @@ pub fn written_specs(actions: &[StoreAction]) -> impl Iterator<Item = &ServiceSp
     })
 }
 
+/// Gives each new version of a service in these actions the number of its stack's version.
+pub(crate) fn number_new_specs(state: &State, actions: &mut [StoreAction], number: u64) {
+    for action in actions.iter_mut().filter(|_| state.feature_level() >= shoal_model::level::V0_3) {
+        if let StoreAction::Create(Object::Service(new)) | StoreAction::Update(Object::Service(new)) =
+            action
+            && state.service(new.id).is_none_or(|old| old.history.replaced != new.history.replaced)
+        {
+            new.history.number_in_stack = Some(number);
+        }
+    }
+}
+
 /// Marks the service as being removed.
 pub fn removal(stored: &Service) -> StoreAction {
     written(Service { pending_delete: true, ..stored.clone() })

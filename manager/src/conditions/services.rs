@@ -247,15 +247,14 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
     let status = service.update_status.as_ref().filter(|status| status.state.is_rollback())?;
     let failed = service.history.earlier.last().filter(|it| it.rollout == Rollout::Failed)?;
     (inputs.now.since(status.started_at) < DAY).then(|| {
-        // A stack counts its versions by itself, and the condition names that one. A second number
-        // would only confuse.
+        // The condition of a service in a stack names the version already.
         let reason = if service.spec.labels.contains_key(STACK_LABEL) {
             let what = if was_canary(inputs, service, failed) { "canary" } else { "update" };
             sentence!("the {what} of service `{about}` was rolled back", what, about)
         } else {
             sentence!(
                 "version {number} of service `{about}` was rolled back",
-                number = failed.number,
+                number = failed.shown_number(),
                 about
             )
         };

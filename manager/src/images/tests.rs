@@ -57,8 +57,14 @@ fn cluster(label: &str) -> State {
     };
     let mut service = Service { previous_spec: Some(Box::new(spec(b'o'))), ..service };
     let (created_at, rollout) = (Timestamp(0), Rollout::Completed);
-    let first =
-        SpecVersion { number: 1, created_at, author: None, rollout, spec: spec(b'h').into() };
+    let first = SpecVersion {
+        number: 1,
+        number_in_stack: None,
+        created_at,
+        author: None,
+        rollout,
+        spec: spec(b'h').into(),
+    };
     service.history.push(first, created_at);
     objects.extend([Object::Service(Box::new(service)), Object::Task(Box::new(task))]);
     let mut state = State::new();

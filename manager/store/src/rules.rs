@@ -39,6 +39,9 @@ pub(crate) trait Rules: Stored {
     /// Swaps large parts for equal ones that the store already holds.
     fn share_memory(&mut self, _state: &State, _before: Option<&Self>) {}
 
+    /// Numbers a new version of the object, for the kinds that have versions.
+    fn number(&mut self, _state: &State, _before: Option<&Self>) {}
+
     /// Records the user who writes the object, for the kinds that keep that.
     fn sign(&mut self, _author: &Arc<Author>, _before: Option<&Self>) {}
 
@@ -116,6 +119,7 @@ fn checked_copy<T: Rules>(
     object.check(state, before)?;
     let mut object = object.clone();
     object.share_memory(state, before);
+    object.number(state, before);
     if let Some(author) = &transaction.author {
         object.sign(author, before);
     }

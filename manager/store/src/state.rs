@@ -263,6 +263,17 @@ impl State {
         self.services_at(&self.indexes.services_by_stack, stack.to_owned())
     }
 
+    /// The next number that no version of the stack or of its services has.
+    pub fn next_number_in(&self, stack: &shoal_model::stack::Stack) -> u64 {
+        let is_shared = self.feature_level() >= shoal_model::level::V0_3;
+        let services = self.services_of_stack(&stack.name).into_iter().filter(|_| is_shared);
+        let taken = services.flat_map(|service| {
+            let earlier = service.history.earlier.iter().map(|version| version.shown_number());
+            earlier.chain([service.history.shown_number()])
+        });
+        taken.fold(stack.current.number, u64::max).saturating_add(1)
+    }
+
     /// The services of the stacks that are named after this one, as `shop_eu` is after `shop`.
     pub fn services_of_longer_stacks(&self, stack: &str) -> Vec<&Service> {
         let start = format!("{stack}_");

@@ -228,7 +228,7 @@ function Versions({ service, history }: { service: Service; history: History }) 
           .toReversed()
           .map((it, age) => (
             <Version
-              key={it.Version}
+              key={versions.length - age}
               of={it}
               state={ROLLOUTS[it.Rollout]}
               back={

@@ -94,7 +94,8 @@ pub struct NodeRefusals {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SpecVersion {
-    /// Counts from 1.
+    /// Counts from 1. A service of a stack has the stack's numbers, so they have gaps, and one
+    /// comes again after a rollback of the service.
     pub version: u64,
     pub created_at: String,
     /// Who made this version: the name of a login, or `USER@NODE`. Null if the cluster did, as in

@@ -136,17 +136,20 @@ pub(super) fn update_service(sight: Sight<'_>, request: &UpdateService) -> Resul
 
 pub(super) fn steer(sight: Sight<'_>, request: &SteerService) -> Result<(), Failure> {
     let stored = sight.service(request.id)?;
-    let number = match request.steering {
-        Steering::Abort => stored.history.last_completed().map(|version| version.number),
-        Steering::RollBackTo(number) => Some(number),
+    let wanted = match request.steering {
+        Steering::Abort => stored
+            .history
+            .last_completed()
+            .map(|version| history::restored(&version.spec, &stored.spec)),
+        Steering::RollBackTo(number) => revived(stored, number),
         Steering::Pause | Steering::Resume | Steering::Promote | Steering::Run { .. } => None,
     };
-    change_service(sight, stored, number.and_then(|number| revived(stored, number)).as_ref())
+    change_service(sight, stored, wanted.as_ref())
 }
 
 /// The spec that a service gets if it returns to a version. `None`: it does not keep that one.
 fn revived(service: &Service, number: u64) -> Option<ServiceSpec> {
-    let version = service.versions().find(|version| version.number == number)?;
+    let version = service.version_shown_as(number)?;
     Some(history::restored(&version.spec, &service.spec))
 }
 

@@ -111,10 +111,14 @@ pub fn release(
     restart: bool,
 ) -> Decision {
     let is_tried = |member: &Member| member.role == Role::Canary && member.name == wanted.spec.name;
-    match stack.undecided_canary().filter(|_| stack.deployment.members.iter().any(is_tried)) {
+    let percent =
+        stack.undecided_canary().filter(|_| stack.deployment.members.iter().any(is_tried));
+    let mut actions = match percent {
         Some(percent) => steps.canary(state, wanted, restart, percent),
         None => steps.service(state, wanted, restart),
-    }
+    }?;
+    crate::service::number_new_specs(state, &mut actions, stack.current.number);
+    Ok(actions)
 }
 
 /// Ends the stack's canary once that of any member has ended, and in the same way. An abort wins.

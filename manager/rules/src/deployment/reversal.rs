@@ -234,7 +234,7 @@ pub fn way_back(
         number == Some(current_number(service)) || (has_left(service, change) && !goes_further());
     let Some(number) = number.filter(|_| !is_back) else { return Ok(Vec::new()) };
     let version = numbered(service, number)
-        .ok_or_else(|| Failure::precondition(format!("its version {number} is no longer kept")))?;
+        .ok_or_else(|| Failure::precondition("its earlier version is no longer kept"))?;
     // Only the previous spec has the number of replicas from before the deployment.
     let previous = service.previous_spec.as_deref();
     let previous =

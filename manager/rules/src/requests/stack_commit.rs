@@ -95,7 +95,7 @@ pub fn next_stack(
             current = repeated(old, current);
         }
         Some(mut old) => {
-            current.number = old.number + 1;
+            current.number = before.map_or(1, |stack| state.next_number_in(stack));
             if old.state.is_running() {
                 old.state = if old.is_rolled_back {
                     DeploymentState::Failed

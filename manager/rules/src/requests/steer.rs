@@ -118,7 +118,7 @@ pub fn roll_back_to(
     now: Timestamp,
 ) -> Decision {
     let name = &stored.spec.name;
-    let version = stored.versions().find(|version| version.number == number).ok_or_else(|| {
+    let version = stored.version_shown_as(number).ok_or_else(|| {
         let message = format!(
             "service `{name}` has no version {number}: `shoal svc history {name}` lists those it keeps"
         );
@@ -153,11 +153,13 @@ fn restore(
         true if spec != stored.spec => Err(Failure::precondition(format!(
             "version {} of service `{}` differs only in the settings of its volumes, which a rollback does \
              not change: deploy them instead",
-            version.number, spec.name
+            version.shown_number(),
+            spec.name
         ))),
         true => Err(Failure::precondition(format!(
             "service `{}` already has the spec of version {}",
-            spec.name, version.number
+            spec.name,
+            version.shown_number()
         ))),
     }
 }

@@ -10,9 +10,10 @@ use crate::table::{Indexed, Name};
 use crate::transaction::Transaction;
 use crate::{images, placement, routes};
 use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::history::{Rollout, restored};
 use shoal_model::network::ServiceVip;
 use shoal_model::volume::SlotKey;
-use shoal_model::{Author, NetworkId, Service, ServiceMode, ServiceSpec, Volume, VolumeId};
+use shoal_model::{Author, NetworkId, Service, ServiceMode, ServiceSpec, Volume, VolumeId, level};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -97,6 +98,17 @@ fn has_only_new_data(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     renewed == *new
 }
 
+/// The shown number of the version that the service has just been rolled back to.
+fn restored_number(service: &Service) -> Option<u64> {
+    let (left, earlier) = service.history.earlier.split_last()?;
+    let is_rollback = service.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
+    let has_failed = left.rollout == Rollout::Failed;
+    let same = earlier.iter().rfind(|it| restored(&it.spec, &service.spec) == service.spec);
+    // An automatic rollback keeps today's guards and secrets, so its spec may differ a little.
+    let version = same.or(service.history.last_completed().filter(|_| has_failed))?;
+    (is_rollback || has_failed).then(|| version.shown_number())
+}
+
 impl Rules for Service {
     fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
         let key = ObjectKey::Service(self.id);
@@ -108,6 +120,18 @@ impl Rules for Service {
             return Err(invalid(key, "the service is being removed"));
         }
         Ok(())
+    }
+
+    fn number(&mut self, state: &State, before: Option<&Self>) {
+        let is_new = before.is_none_or(|before| before.history.replaced != self.history.replaced);
+        if is_new
+            && self.history.number_in_stack.is_none()
+            && state.feature_level() >= level::V0_3
+            && let Some(stack) = self.stack().and_then(|name| state.stack_by_name(name))
+        {
+            let number = restored_number(self).unwrap_or_else(|| state.next_number_in(stack));
+            self.history.number_in_stack = Some(number);
+        }
     }
 
     fn sign(&mut self, author: &Arc<Author>, before: Option<&Self>) {

@@ -159,7 +159,7 @@ async fn history(api: Api, call: V1) -> ApiResult<Vec<wire::SpecVersion>> {
     let rows = versions.iter().map(|version| {
         let before = versions.iter().find(|other| other.number + 1 == version.number);
         wire::SpecVersion {
-            version: version.number,
+            version: version.shown_number(),
             created_at: rfc3339(version.created_at),
             author: version.author.as_ref().map(ToString::to_string),
             rollout: match version.rollout {
@@ -179,14 +179,20 @@ async fn diff(api: Api, call: V1<wire::DiffQuery>) -> ApiResult<Vec<Change>> {
     let service = cluster::service(&api, &call.name).await?.service;
     let version = |number: u64| {
         let name = &service.spec.name;
-        service.versions().find(|version| version.number == number).ok_or_else(|| {
+        service.version_shown_as(number).ok_or_else(|| {
             ApiError::not_found(format!(
                 "service `{name}` has no version {number}: `shoal svc history {name}` lists those it keeps"
             ))
         })
     };
-    let to = version(call.query.to.unwrap_or(service.history.replaced + 1))?;
-    let from = version(call.query.from.unwrap_or((to.number - 1).max(1)))?;
+    let to = version(call.query.to.unwrap_or(service.history.shown_number()))?;
+    let from =
+        match (call.query.from, service.history.earlier.iter().rfind(|it| it.number < to.number)) {
+            (Some(number), _) => version(number)?,
+            (None, Some(before)) => before.clone(),
+            (None, None) if to.number == 1 => to.clone(),
+            (None, None) => version(to.shown_number().saturating_sub(1))?,
+        };
     Ok(between(&from, &to, &network_names(&api).await?))
 }
 
