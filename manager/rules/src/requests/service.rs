@@ -51,6 +51,10 @@ pub fn change(
         (false, Some(percent)) => try_out(state, stored, wanted, percent, now),
         (true, None) => {
             let previous = previous_spec(stored)?;
+            // Docker's clients expect that a second rollback undoes the first.
+            if request.is_strict {
+                refuse_second_rollback(state, stored)?;
+            }
             mount_changes::check_rollback(state, &previous)?;
             update(state, stored, previous, true, now)
         }
@@ -58,6 +62,24 @@ pub fn change(
     }?;
     check_data(state, &actions, request.is_strict)?;
     Ok(actions)
+}
+
+/// After a rollback of the service or of its stack, the previous spec is the one that was left.
+fn refuse_second_rollback(state: &State, stored: &shoal_model::Service) -> Result<(), Failure> {
+    let history = &stored.history;
+    let stack = stored.stack().and_then(|name| state.stack_by_name(name));
+    let mut versions = stack.into_iter().flat_map(|stack| stack.versions());
+    let is_back = stored.update_status.as_ref().is_some_and(|status| status.state.is_rollback())
+        || versions.any(|it| it.restores.is_some() && Some(it.number) == history.number_in_stack);
+    let changes_tasks = stored.previous_spec.as_ref().is_some_and(|it| it.task != stored.spec.task);
+    let Some(left) = history.earlier.last().filter(|_| is_back && changes_tasks) else {
+        return Ok(());
+    };
+    let (name, number) = (&stored.spec.name, left.shown_number());
+    Err(Failure::precondition(format!(
+        "service `{name}` is rolled back already, and a second rollback would return to version \
+         {number}: `shoal svc history {name}` lists all versions, and `--to` chooses one"
+    )))
 }
 
 /// Refuses the writes of a request about single services if they add a second writer, or keep

@@ -160,14 +160,37 @@ pub fn earlier(stack: &Stack) -> impl DoubleEndedIterator<Item = &StackVersion> 
     stack.earlier.iter().filter(move |version| version.number != stack.current.number)
 }
 
-/// The newest earlier version that completed, or else the newest that has not failed.
+/// The number of the version whose content `version` has, through any number of rollbacks.
+fn original(stack: &Stack, version: &StackVersion) -> u64 {
+    stack.versions().rev().fold(version.number, |number, other| {
+        other.restores.filter(|_| other.number == number).unwrap_or(number)
+    })
+}
+
+/// Whether a rollback has left the version behind, or has brought it back and runs now.
+fn is_passed(stack: &Stack, version: &StackVersion) -> bool {
+    let skips_it = |rollback: &StackVersion| {
+        rollback.number > version.number && rollback.restores.is_some_and(|to| to < version.number)
+    };
+    let runs = stack.current.state == DeploymentState::Completed
+        && original(stack, version) == original(stack, &stack.current);
+    runs || stack.versions().any(skips_it)
+}
+
+/// The newest earlier version that completed, or else the newest that has not failed. Each further
+/// rollback goes further back, and never to what an earlier one has left.
 pub fn last_good(stack: &Stack) -> Result<&StackVersion, Failure> {
-    let completed = earlier(stack).rfind(|version| version.state == DeploymentState::Completed);
-    let unfailed = || earlier(stack).rfind(|version| version.state != DeploymentState::Failed);
+    let open = || earlier(stack).filter(|version| !is_passed(stack, version));
+    let completed = open().rfind(|version| version.state == DeploymentState::Completed);
+    let unfailed = || open().rfind(|version| version.state != DeploymentState::Failed);
     completed.or_else(unfailed).ok_or_else(|| {
         let name = &stack.name;
         Failure::precondition(match earlier(stack).next() {
             None => format!("stack `{name}` has no earlier version"),
+            Some(_) if stack.current.restores.is_some() => format!(
+                "stack `{name}` is rolled back already, and has no older version that worked: \
+                 `shoal stack history {name}` lists all, and `--to` chooses one"
+            ),
             Some(_) => {
                 format!("all earlier versions of stack `{name}` have failed: name one with `--to`")
             }
@@ -185,4 +208,59 @@ pub fn check_name(name: &str) -> Result<(), Failure> {
     Err(Failure::invalid(format!(
         "invalid stack name: use at most {NAME_BYTES_MAX} letters, digits, `-` and `_`"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rollback_never_returns_to_what_an_earlier_one_has_left() {
+        for (history, expected) in [
+            ("new new new", Some(2)),
+            ("new new new 2", Some(1)),
+            ("new new new 2 1", None),
+            ("new new 1", None),
+            ("new new new 2 new", Some(4)),
+            ("new new new 2 new 4", Some(1)),
+            ("new new new 2 3", Some(2)),
+            ("new new new 2!", Some(2)),
+            ("new new! new", Some(1)),
+        ] {
+            let found = last_good(&stack(history)).ok().map(|version| version.number);
+            assert_eq!(found, expected, "{history}");
+        }
+    }
+
+    /// Each word is a version: `new`, or the number that it restores. With `!` it has failed.
+    fn stack(history: &str) -> Stack {
+        let versions = (1..).zip(history.split(' ')).map(|(number, word)| StackVersion {
+            number,
+            deployment_id: DeploymentId::from_bits(1),
+            created_at: Timestamp::default(),
+            author: None,
+            parts: 0,
+            bytes: 0,
+            restores: word.trim_end_matches('!').parse().ok(),
+            is_rolled_back: false,
+            state: if word.ends_with('!') {
+                DeploymentState::Failed
+            } else {
+                DeploymentState::Completed
+            },
+            release: Default::default(),
+        });
+        let mut earlier: Vec<_> = versions.collect();
+        Stack {
+            id: shoal_model::StackId::from_bits(1),
+            meta: Meta::default(),
+            name: "shop".to_owned(),
+            current: earlier.pop().unwrap(),
+            earlier,
+            deployment: Default::default(),
+            due_restarts: Default::default(),
+            expiry: None,
+            dialect: Default::default(),
+        }
+    }
 }
