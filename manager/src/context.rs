@@ -5,6 +5,7 @@ use crate::claims::Budgets;
 use crate::dns_providers::Providers;
 use crate::gauge::Gauge;
 use crate::judgements::Judgements;
+use crate::lost_images::LostImages;
 use crate::netfeed::NetFeeds;
 use crate::registries::Registries;
 use crate::volume_feeds::VolumeFeeds;
@@ -47,6 +48,7 @@ pub struct Context {
     pub volume_feeds: VolumeFeeds,
     /// What the requests of routes show. It is kept up as long as the loops run.
     pub judgements: Judgements,
+    pub lost_images: LostImages,
     /// The condition `quorum_lost`, while this manager has it. All others are in the store:
     /// `State::conditions`.
     pub lost_quorum: watch::Sender<Option<Condition>>,
@@ -95,6 +97,7 @@ impl Context {
             netfeeds: NetFeeds::new(),
             volume_feeds: VolumeFeeds::default(),
             judgements: Judgements::default(),
+            lost_images: LostImages::default(),
             lost_quorum: watch::Sender::new(None),
             is_reached: watch::Sender::new(false),
             ingress: watch::Sender::default(),

@@ -112,6 +112,7 @@ mod images;
 mod issuer;
 pub mod judgements;
 pub mod loops;
+pub mod lost_images;
 pub mod manager;
 pub mod netfeed;
 pub mod nodes;

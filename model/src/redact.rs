@@ -577,6 +577,7 @@ impl Redact for StackView {
             error: self.error.as_deref().map(hidden),
             reversal: self.reversal,
             canary: self.canary,
+            without_images: self.without_images,
             expiry: self.expiry,
         }
     }

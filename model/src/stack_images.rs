@@ -5,6 +5,7 @@
 //! and no name belongs to two stacks.
 
 use crate::Timestamp;
+use crate::codec::Added;
 use crate::digest::Digest;
 use crate::reference::{Reference, ReferenceError};
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,19 @@ pub struct StackHoldings {
     pub images: Vec<StackImage>,
     /// The stacks that have entries in the build cache.
     pub caches: BTreeSet<String>,
+    #[serde(default, with = "Added::<10, 452>")]
+    pub releases: Vec<ReleaseImage>,
+}
+
+/// An image that a service has had, whoever has made it and whatever its names are.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleaseImage {
+    /// The name of the first such service.
+    pub service: String,
+    /// See [`crate::images::HeldImage::borrowed`].
+    pub is_borrowed: bool,
+    /// Its `stack` is empty unless it was built for one.
+    pub image: StackImage,
 }
 
 /// The part of [`StackHoldings`] that the cluster has no use for at present.
@@ -66,6 +80,9 @@ pub struct StackLeftovers {
     /// By [`StackImage::id`].
     pub images: BTreeSet<Digest>,
     pub caches: BTreeSet<String>,
+    /// The ids of the releases that may go if room is short, in the order in which they do.
+    #[serde(default, with = "Added::<10, 453>")]
+    pub expendable: Vec<Digest>,
 }
 
 /// A text is not a pattern for images.

@@ -94,6 +94,7 @@ pub mod login_providers;
 pub mod memory_kills;
 pub mod network;
 pub mod node_loss;
+pub mod old_images;
 pub mod one_off;
 pub mod orchestrator;
 mod pass;

@@ -33,7 +33,7 @@ use shoal_rules::requests::stack::{
     promotion, removal, seal, staging,
 };
 use shoal_rules::requests::stack_commit::{build_log, next_stack, trial};
-use shoal_rules::{Effect, Failure, access, preview, progress, service};
+use shoal_rules::{Effect, Failure, access, old_images, preview, progress, service};
 use shoal_store::State;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +76,9 @@ impl Handler for GetStack {
                 add_canary(&call, service, progress);
             }
         }
+        let lost = earlier(stack).filter(|version| check_images(&call, version).is_err());
         Ok(StackView {
+            without_images: lost.map(|version| version.number).collect(),
             versions: earlier(stack).chain([&stack.current]).cloned().collect(),
             members,
             pruned: stack.deployment.pruned.clone(),
@@ -86,6 +88,11 @@ impl Handler for GetStack {
             expiry: stack.expiry,
         })
     }
+}
+
+fn check_images(call: &Call<'_>, version: &stack::StackVersion) -> Result<(), Failure> {
+    let lost = &call.context.lost_images;
+    old_images::check_version(call.state, version, &|image| lost.has(call.state, image))
 }
 
 impl Handler for GetStackBasis {
@@ -171,6 +178,7 @@ impl Handler for RollBackStack {
         }
         let stack = find(call.state, &name)?;
         let target = to.map_or_else(|| last_good(stack), |number| numbered(stack, number))?;
+        check_images(&call, target)?;
         let mut items = items_of(call.state, target.deployment_id);
         let mut warnings = restoration::prepare(call.state, &mut items, restores_secrets);
         if to.is_none() && !warnings.is_empty() {

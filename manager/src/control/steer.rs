@@ -9,6 +9,10 @@ use shoal_store::State;
 
 impl Handler for SteerService {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let is_lost = |image: &shoal_model::reference::Reference| {
+            call.context.lost_images.has(call.state, image)
+        };
+        shoal_rules::old_images::check_steering(call.state, &self, &is_lost)?;
         let decide =
             |state: &State| Ok((steer(state, &self, call.repeated, call.context.clock.now())?, ()));
         call.context.propose_decided(call.state, decide).await

@@ -63,6 +63,19 @@ impl Catalogue {
         self.lists.get(&node).map_or(&[], |(_, list)| list)
     }
 
+    /// Whether no node has the image, and its repository is one that the cluster fills itself.
+    pub(super) fn is_lost(&self, image: &Reference) -> bool {
+        if image.digest().is_none_or(|digest| self.holders.contains_key(digest)) {
+            return false;
+        }
+        let is_related =
+            |name: &Reference| name.path() == image.path() && name.registry() == image.registry();
+        let all = self.lists.values().flat_map(|(_, list)| list);
+        let related = all.filter(|held| held.names.iter().any(|(name, _)| is_related(name)));
+        image.registry() == shoal_model::stack_images::REGISTRY
+            || related.map(|held| held.home_made).min() == Some(true)
+    }
+
     /// Returns the nodes that have the image, in the order of their ids. A node comes once for each
     /// platform of an index.
     pub(super) fn holders(&self, image: &Digest) -> impl Iterator<Item = (NodeId, &HeldImage)> {

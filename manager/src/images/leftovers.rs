@@ -1,19 +1,22 @@
-//! Which images and build caches of stacks the cluster has no use for. Pure. See
-//! docs/reference/images-of-stacks.md.
+//! Which releases and build caches the cluster has no use for, and which it can do without if room
+//! is short. Pure. See docs/reference/disk.md.
 
 use super::catalogue::task_images;
 use shoal_model::access::allowance::Allowed;
+use shoal_model::digest::Digest;
+use shoal_model::history::Rollout;
 use shoal_model::project_files::repository_of;
 use shoal_model::reference::Reference;
-use shoal_model::stack_images::{self, REGISTRY, StackHoldings, StackImage, StackLeftovers};
+use shoal_model::stack::DeploymentState;
+use shoal_model::stack_images::{self, ReleaseImage, StackHoldings, StackImage, StackLeftovers};
 use shoal_model::{NodeId, ServiceSpec, Timestamp};
+use shoal_rules::requests::stack::{earlier, last_good};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The part of what `node` holds that nothing in the store refers to.
+/// Judges what `node` holds.
 pub(super) fn leftovers(state: &State, node: NodeId, held: StackHoldings) -> StackLeftovers {
     let of_tasks: Vec<_> = task_images(state, node).map(|name| name.to_string()).collect();
-    let named = specs(state).flat_map(|spec| spec.task.container.images()).map(String::as_str);
     let stacks = state.stacks().map(|stack| stack.name.as_str());
     let allowed = state.allowances().flat_map(|allowance| &allowance.allowed);
     let patterns = allowed.filter_map(|allowed| {
@@ -22,90 +25,153 @@ pub(super) fn leftovers(state: &State, node: NodeId, held: StackHoldings) -> Sta
     let mut uses = Uses {
         // Docker's client makes the services of a stack, and no record of it.
         stacks: stacks.chain(state.services().filter_map(|service| service.stack())).collect(),
-        patterns: patterns.filter(|pattern| pattern.starts_with(REGISTRY)).collect(),
+        services: state.services().map(|service| service.spec.name.as_str()).collect(),
+        patterns: patterns.collect(),
         ..Uses::default()
     };
-    named.chain(of_tasks.iter().map(String::as_str)).for_each(|image| uses.add(image));
+    for (spec, claim) in claims(state) {
+        spec.task.container.images().for_each(|image| uses.add(image, claim));
+    }
+    of_tasks.iter().for_each(|image| uses.add(image, Claim::Needed));
     uses.leftovers(held)
 }
 
 /// Every spec that runs, is about to run, or could come back by a rollback of a service or a stack.
 pub(super) fn specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
-    let of_services = state.services().flat_map(|service| {
-        service.specs().chain(service.history.earlier.iter().map(|version| &*version.spec))
-    });
-    let versions = state.stacks().flat_map(|stack| stack.versions());
-    let parts = versions.flat_map(|version| state.parts_of(version.deployment_id));
-    of_services.chain(parts.filter_map(|part| part.item.service()).map(|service| &service.spec))
+    claims(state).into_iter().map(|(spec, _)| spec)
+}
+
+/// Why the store refers to an image, the weakest reason first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    /// A version of this time has it.
+    History(Timestamp),
+    /// It runs, is about to run, or ran before that.
+    Needed,
+}
+
+fn claims(state: &State) -> Vec<(&ServiceSpec, Claim)> {
+    let claim = |is_needed: bool, at| if is_needed { Claim::Needed } else { Claim::History(at) };
+    let mut all = Vec::new();
+    for service in state.services() {
+        all.extend(service.specs().map(|spec| (spec, Claim::Needed)));
+        // A change of a setting is no new release of the code.
+        let before = service.history.earlier.iter().rfind(|version| {
+            version.rollout == Rollout::Completed
+                && version.spec.task.container.image != service.spec.task.container.image
+        });
+        for version in &service.history.earlier {
+            let is_needed = before.is_some_and(|before| before.number == version.number);
+            all.push((&*version.spec, claim(is_needed, version.created_at)));
+        }
+    }
+    for stack in state.stacks() {
+        let completed = earlier(stack).rfind(|it| it.state == DeploymentState::Completed);
+        let needed = [Some(&stack.current), completed, last_good(stack).ok()];
+        for version in stack.versions() {
+            let is_needed = needed.iter().flatten().any(|it| it.number == version.number);
+            let services = state.parts_of(version.deployment_id).filter_map(|it| it.item.service());
+            all.extend(services.map(|it| (&it.spec, claim(is_needed, version.created_at))));
+        }
+    }
+    all
 }
 
 /// What the store refers to.
 #[derive(Default)]
 struct Uses<'a> {
     stacks: BTreeSet<&'a str>,
-    /// Those with which an admin lets stacks use the images of another.
+    services: BTreeSet<&'a str>,
+    /// Those with which an admin lets stacks use images.
     patterns: Vec<&'a str>,
     /// The hexadecimal part of each. A digest finds its image under any name.
-    digests: BTreeSet<&'a str>,
+    digests: BTreeMap<&'a str, Claim>,
     /// Ids, or their first digits.
-    ids: BTreeSet<&'a str>,
-    /// The names of stacks' images that have no digest.
-    tags: BTreeSet<Reference>,
+    ids: BTreeMap<&'a str, Claim>,
+    /// The names that have no digest.
+    tags: BTreeMap<Reference, Claim>,
 }
 
 impl<'a> Uses<'a> {
     /// Takes in the image of a spec. Few of them have to be parsed.
-    fn add(&mut self, image: &'a str) {
+    fn add(&mut self, image: &'a str, claim: Claim) {
+        let raise = |known: &mut Claim| *known = claim.max(*known);
         let digits = image.rsplit(':').next().unwrap_or(image);
         if image.contains('@') {
-            self.digests.insert(digits);
-        } else if image.starts_with(REGISTRY) {
-            self.tags.extend(Reference::parse(image).ok());
-        } else if image.strip_prefix("sha256:").unwrap_or(image) == digits {
-            self.ids.insert(digits);
+            return raise(self.digests.entry(digits).or_insert(claim));
+        }
+        if let Ok(name) = Reference::parse(image) {
+            raise(self.tags.entry(name).or_insert(claim));
+        }
+        if image.strip_prefix("sha256:").unwrap_or(image) == digits {
+            raise(self.ids.entry(digits).or_insert(claim));
         }
     }
 
-    fn runs(&self, image: &StackImage) -> bool {
+    fn claim(&self, image: &StackImage) -> Option<Claim> {
         let id = image.id.hex();
-        image.digests.iter().any(|digest| self.digests.contains(digest.hex()))
-            || image.tags.iter().any(|tag| self.tags.contains(tag))
-            || (1..=id.len()).filter_map(|end| id.get(..end)).any(|start| self.ids.contains(start))
+        let pinned = image.digests.iter().filter_map(|digest| self.digests.get(digest.hex()));
+        let tagged = image.tags.iter().filter_map(|tag| self.tags.get(tag));
+        let by_id = (1..=id.len()).filter_map(|end| self.ids.get(id.get(..end)?));
+        pinned.chain(tagged).chain(by_id).max().copied()
     }
 
-    fn leftovers(&self, StackHoldings { images, mut caches }: StackHoldings) -> StackLeftovers {
-        let (running, mut others): (Vec<_>, Vec<_>) =
-            images.into_iter().partition(|image| self.runs(image));
+    fn leftovers(&self, held: StackHoldings) -> StackLeftovers {
+        let StackHoldings { images, mut caches, releases } = held;
         // When the newest release in each repository was built.
         let mut released = BTreeMap::<String, Option<Timestamp>>::new();
-        for image in &running {
+        let all = images.iter().chain(releases.iter().map(|release| &release.image));
+        for image in all.filter(|image| self.claim(image).is_some()) {
             for tag in &image.tags {
                 let newest = released.entry(tag.repository()).or_default();
                 *newest = image.tagged.max(*newest);
             }
         }
-        // A tag in a living stack may be that of a base image, or of a release that is still to
-        // come.
-        let keeps = |image: &StackImage, tag: &Reference| {
-            // Project files are uploaded again whenever a deployment needs them.
-            if repository_of(&tag.repository()).is_some() {
-                return false;
-            }
-            let newest = released.get(&tag.repository()).copied().flatten();
-            let is_outdated = image.tagged.zip(newest).is_some_and(|(own, newest)| own < newest);
-            (self.stacks.contains(image.stack.as_str()) && !is_outdated)
-                || self.patterns.iter().any(|pattern| stack_images::matches(pattern, tag))
+        // A tag may be that of a base image, or of a release that is still to come.
+        let is_kept = |image: &StackImage, service: &str| {
+            image.tags.iter().any(|tag| {
+                let newest = released.get(&tag.repository()).copied().flatten();
+                let is_outdated =
+                    image.tagged.zip(newest).is_some_and(|(own, newest)| own < newest);
+                (!is_outdated && self.has_owner(tag, service))
+                    || self.patterns.iter().any(|pattern| stack_images::matches(pattern, tag))
+            })
         };
-        others.retain(|image| !image.tags.iter().any(|tag| keeps(image, tag)));
+        let unused = images.iter().filter(|it| self.claim(it).is_none() && !is_kept(it, ""));
+        let mut left_over: BTreeSet<Digest> = unused.map(|image| image.id.clone()).collect();
+        let mut expendable = BTreeSet::new();
+        for ReleaseImage { service, is_borrowed, image } in &releases {
+            let claim = self.claim(image);
+            // The orders of the leader decide about a copy that no history has.
+            let is_copy = *is_borrowed && claim.is_none();
+            if claim != Some(Claim::Needed) && !is_copy && !is_kept(image, service) {
+                left_over.extend(claim.is_none().then(|| image.id.clone()));
+                expendable.insert((claim, image.tagged, image.id.clone()));
+            }
+        }
         caches.retain(|stack| !self.stacks.contains(stack.as_str()));
-        StackLeftovers { images: others.into_iter().map(|image| image.id).collect(), caches }
+        let expendable = expendable.into_iter().map(|(.., id)| id).collect();
+        StackLeftovers { images: left_over, caches, expendable }
+    }
+
+    /// Whether the stack, the service or the person that has chosen the tag may still want it.
+    fn has_owner(&self, tag: &Reference, service: &str) -> bool {
+        if let Some(stack) = stack_images::stack_of(tag) {
+            // Project files are uploaded again whenever a deployment needs them.
+            return repository_of(&tag.repository()).is_none()
+                && self.stacks.contains(stack.as_str());
+        }
+        // A build without `image:` is named `shop-web` for the service `shop_web`.
+        let generated = format!("{}:latest", service.replace('_', "-"));
+        let is_generated = service.contains('_') && tag.familiar().replace('_', "-") == generated;
+        !is_generated || self.services.contains(service)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::digest::Digest;
+    use shoal_model::stack_images::REGISTRY;
 
     /// The image `number` has the id and the time `number`, and the digest `100 + number`.
     fn image(number: u8, tag: &str) -> StackImage {
@@ -118,6 +184,39 @@ mod tests {
             tags: name.into_iter().flatten().collect(),
             tagged: Some(Timestamp(number.into())),
         }
+    }
+
+    #[test]
+    fn releases_go_oldest_first_and_those_of_the_history_only_for_room() {
+        let history = |at| Some(Claim::History(Timestamp(at)));
+        let cases = [
+            ("shop_web", "app:1", history(9)),
+            ("shop_web", "app:2", None),
+            ("shop_web", "", history(3)),
+            ("shop_web", "app:4", Some(Claim::Needed)),
+            ("shop_web", "app:5", None),
+            ("shop_web", "shop-web", None),
+            ("gone_web", "gone-web", None),
+            ("gone_db", "postgres:16", None),
+        ];
+        let names: Vec<_> =
+            (100..108).map(|it| format!("any@{}", Digest::from_sha256([it; 32]))).collect();
+        let mut uses = Uses { services: ["shop_web"].into(), ..Uses::default() };
+        let mut held = StackHoldings::default();
+        for ((number, (service, tag, claim)), name) in (0..).zip(cases).zip(&names) {
+            claim.into_iter().for_each(|claim| uses.add(name, claim));
+            let image =
+                StackImage { tags: Vec::from_iter(Reference::parse(tag)), ..image(number, "") };
+            held.releases.push(ReleaseImage {
+                service: service.to_owned(),
+                is_borrowed: false,
+                image,
+            });
+        }
+        let found = uses.leftovers(held);
+        let id = |number: u8| Digest::from_sha256([number; 32]);
+        assert_eq!(Vec::from_iter(found.images), [1, 6].map(id));
+        assert_eq!(found.expendable, [1, 6, 2, 0].map(id));
     }
 
     #[test]
@@ -141,11 +240,11 @@ mod tests {
             ..Uses::default()
         };
         for image in [pinned.as_str(), "stack.invalid/gone/bare", "080808080808", "redis:06"] {
-            uses.add(image);
+            uses.add(image, Claim::Needed);
         }
         let images = cases.iter().map(|(image, ..)| image.clone()).collect();
         let caches = ["shop", "gone"].map(str::to_owned).into();
-        let found = uses.leftovers(StackHoldings { images, caches });
+        let found = uses.leftovers(StackHoldings { images, caches, releases: Vec::new() });
         for (image, why, is_left_over) in cases {
             assert_eq!(found.images.contains(&image.id), is_left_over, "{why}");
         }

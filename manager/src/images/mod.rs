@@ -32,6 +32,7 @@ use shoal_store::State;
 use shoal_store::consensus::Leadership;
 use shoal_transport::{RpcStream, StreamError};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -50,7 +51,7 @@ const ORDERS_PAUSE_MIN: Duration = Duration::from_millis(200);
 /// Serves [`shoal_model::rpc::Method::Images`].
 pub(crate) struct Tracker {
     context: Context,
-    term: Mutex<Option<Term>>,
+    term: Arc<Mutex<Option<Term>>>,
 }
 
 /// What nodes have reported since this manager became the leader.
@@ -63,7 +64,15 @@ struct Term {
 
 impl Tracker {
     pub(crate) fn new(context: Context) -> Self {
-        Self { context, term: Mutex::new(None) }
+        let term = Arc::new(Mutex::new(None::<Term>));
+        let shared = Arc::clone(&term);
+        context.lost_images.answer_with(Box::new(move |state: &State, image: &Reference| {
+            shared.lock().as_ref().is_some_and(|term| {
+                let mut up = state.nodes().filter(|node| node.status.state == NodeState::Ready);
+                term.catalogue.is_lost(image) && up.all(|node| term.catalogue.knows(node.id))
+            })
+        }));
+        Self { context, term }
     }
 
     pub(crate) async fn serve(

@@ -108,6 +108,9 @@ pub struct StackView {
     /// Set for a preview.
     #[serde(default, with = "Added::<9, 762>")]
     pub expiry: Option<crate::stack::Expiry>,
+    /// The numbers of the versions that can't come back, because no node has one of their images.
+    #[serde(default, with = "Added::<10, 454>")]
+    pub without_images: Vec<u64>,
 }
 
 /// The canary of a [`StackView`].

@@ -89,7 +89,7 @@ pub use ops::{
     AuditOps, ControlFrames, ControlOps, ImageOps, ImagePush, InitOptions, JoinOptions,
     LifecycleOps, LocalNode, LocalState, StateRepository, StatusOps,
 };
-pub use server::{ApiOptions, ApiServer, BuildCache};
+pub use server::{ApiOptions, ApiServer};
 pub use settings::DaemonSettings;
 pub use socket_file::SocketFile;
 pub use socket_keeper::socket_keeper_main;

@@ -16,8 +16,8 @@ use crate::turns::Turns;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use nix::sys::socket::{MsgFlags, recv};
+use shoal_build::Builder;
 use shoal_build::buildkit::Service as Buildkit;
-use shoal_build::{BuildError, Builder, CacheUsage, PruneOptions};
 use shoal_engine::EngineHandle;
 use shoal_history::events::NodeEvents;
 use std::os::fd::AsRawFd as _;
@@ -57,24 +57,6 @@ pub struct ApiServer {
     api: Api,
     tunnels: Option<TunnelClients>,
     port: Option<PortOptions>,
-}
-
-/// The cache of a server's builds.
-pub struct BuildCache(Arc<Builder>);
-
-impl BuildCache {
-    /// Removes what no image and no running build uses, as `builder prune` does. Returns the freed
-    /// bytes.
-    ///
-    /// # Errors
-    /// When the cache's files can't be read or removed.
-    pub fn clear(&self) -> BoxFuture<'_, Result<u64, BuildError>> {
-        Box::pin(async {
-            let unshared = PruneOptions { select: &|entry| !entry.shared, keep_bytes: None };
-            let removed = self.0.prune(unshared).await?;
-            Ok(removed.iter().map(CacheUsage::own_bytes).fold(0, u64::saturating_add))
-        })
-    }
 }
 
 /// What all connections share.
@@ -117,11 +99,6 @@ impl ApiServer {
                 stopping: CancellationToken::new(),
             },
         }
-    }
-
-    /// The cache that this server's builds fill.
-    pub fn build_cache(&self) -> BuildCache {
-        BuildCache(Arc::clone(&self.api.builder))
     }
 
     /// Records requests in an audit log.

@@ -58,6 +58,18 @@ impl StackCaches for OwnCache {
         })
     }
 
+    fn clear(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let Some(builder) = self.0.upgrade() else { return };
+            let unshared = PruneOptions { select: &|entry| !entry.shared, keep_bytes: None };
+            match builder.prune(unshared).await {
+                Ok(removed) if removed.is_empty() => {}
+                Ok(_) => tracing::info!("removed the build cache to free the disk"),
+                Err(err) => tracing::warn!(err = chain(&err), "failed to remove the build cache"),
+            }
+        })
+    }
+
     fn remove<'a>(&'a self, stack: &'a str, used: Timestamp) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Some(builder) = self.0.upgrade() else { return };

@@ -333,7 +333,7 @@ async fn run(
     sockets.iter_mut().for_each(|socket| socket.set_needed(true));
     warn_of_lost_sockets(engine, &sockets).await;
     let server = api_server(&daemon, listeners, page);
-    let _watching = watch_resources(&daemon, &server, options);
+    let _watching = watch_resources(&daemon, options);
     let backing_up = back_up_cluster(daemon.clone());
     let mut measuring = None;
     if let Some(addr) = options.metrics_addr {
@@ -412,12 +412,8 @@ fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>, page: ServePage) -
 
 /// Watches the disk, records the usage and the requests, keeps the logs of removed tasks, and sends
 /// the audit log, until the result is dropped.
-fn watch_resources(
-    daemon: &Daemon,
-    server: &ApiServer,
-    options: &DaemonOptions,
-) -> impl Sized + use<> {
-    let disk = shoal_spawn::spawn(daemon.disk.clone().run(server.build_cache()));
+fn watch_resources(daemon: &Daemon, options: &DaemonOptions) -> impl Sized + use<> {
+    let disk = shoal_spawn::spawn(daemon.disk.clone().run(daemon.spread.clone()));
     let recorder = &daemon.this_node.responder.usage;
     let usage = shoal_spawn::spawn(recorder.run(daemon.engine.clone(), options.usage_period));
     let take = crate::linux::request_source(daemon.proxy.clone());

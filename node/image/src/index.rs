@@ -78,6 +78,9 @@ pub(crate) struct Notes {
     pub(crate) tagged: Option<shoal_model::Timestamp>,
     pub(crate) standing: KeepReason,
     pub(crate) origin: Option<Origin>,
+    /// The first service that has had the image. From then on the cluster cleans it up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) service: Option<String>,
 }
 
 /// The form in which others know an image: it was pulled, or loaded with an index or under its

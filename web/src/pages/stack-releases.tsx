@@ -41,6 +41,8 @@ export function Releases({ stack, status }: { stack: string; status: V1["StackSt
         back={
           isCurrent ? (
             it.State !== "completed" && <span class="muted">Newest</span>
+          ) : status.WithoutImages?.includes(it.Version) ? (
+            <span class="muted">Its images are gone</span>
           ) : (
             <Do action={rollBackStack(stack, it.Version, it.State === "failed")} />
           )

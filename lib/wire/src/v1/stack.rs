@@ -371,6 +371,8 @@ objects! {
     omitempty {
         /// The service whose failure has rolled the deployment back.
         rollback_cause: Option<String>,
+        /// The versions that can't come back, because no node has one of their images.
+        without_images: Vec<u64>,
         /// Set until the deployment's canary is promoted or aborted.
         canary: Option<StackCanary>,
         /// When a preview is removed, in RFC 3339.

@@ -186,6 +186,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         lost_quorum: Default::default(),
         is_reached: Default::default(),
         judgements: Default::default(),
+        lost_images: Default::default(),
         ingress: Default::default(),
         providers: crate::dns_providers::Providers::default(),
         budgets: crate::claims::Budgets::default(),

@@ -1,5 +1,5 @@
-//! Removes the images and build caches of stacks that the leader keeps calling left over. See
-//! docs/reference/images-of-stacks.md.
+//! Removes the releases and build caches that the leader keeps calling left over, and more of them
+//! when room is short. See docs/reference/disk.md.
 //!
 //! No clock decides. Only the rounds in which a leader has answered count, and nothing of them is
 //! stored. So a node that was down, cut off or restored waits as long as any other.
@@ -7,14 +7,14 @@
 use super::controller::ImageController;
 use super::link::{Link, blocking};
 use futures_util::future::BoxFuture;
-use shoal_engine::EngineHandle;
+use shoal_engine::{ContainerStatus, EngineHandle, ListFilter, RemoveOptions};
 use shoal_image::Removal;
 use shoal_model::Timestamp;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
-use shoal_model::images::ImageRequest;
+use shoal_model::images::{ImageRequest, Needs};
 use shoal_model::rpc::RpcError;
-use shoal_model::stack_images::{StackHoldings, StackLeftovers};
+use shoal_model::stack_images::{StackHoldings, StackImage, StackLeftovers};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -25,6 +25,8 @@ const GRACE: Duration = Duration::from_hours(1);
 /// The time between two rounds is the time for which images are kept, within these bounds.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_mins(10);
+/// A node that is short of room waits this long for the leader.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The steps, cache mounts and kept contexts of stacks in this node's build cache.
 pub trait StackCaches: Send + Sync {
@@ -33,6 +35,9 @@ pub trait StackCaches: Send + Sync {
 
     /// Removes the entries of `stack` that were not used after `used`.
     fn remove<'a>(&'a self, stack: &'a str, used: Timestamp) -> BoxFuture<'a, ()>;
+
+    /// Removes everybody's entries that no image and no running build uses.
+    fn clear(&self) -> BoxFuture<'_, ()>;
 }
 
 /// Something that can be left over. A build that uses it changes its time, and so makes it a new
@@ -76,16 +81,26 @@ impl Tally {
     }
 }
 
+/// What the leader says about the items of this node.
+#[derive(Default)]
+struct Judgement {
+    /// All of them, and whether each is left over.
+    items: Vec<(Item, bool)>,
+    /// See [`StackLeftovers::expendable`].
+    expendable: Vec<Item>,
+}
+
 /// The clean-up of one node.
 pub(super) struct Sweeper {
     engine: EngineHandle,
     keep: Duration,
+    making_room: tokio::sync::Mutex<()>,
     pub(super) caches: OnceLock<Box<dyn StackCaches>>,
 }
 
 impl Sweeper {
     pub(super) fn new(engine: EngineHandle, keep: Duration) -> Self {
-        Self { engine, keep, caches: OnceLock::new() }
+        Self { engine, keep, making_room: tokio::sync::Mutex::default(), caches: OnceLock::new() }
     }
 
     /// Never returns.
@@ -95,7 +110,7 @@ impl Sweeper {
         loop {
             tokio::time::sleep(period).await;
             let answer = match self.ask(link).await {
-                Ok(answer) => answer,
+                Ok(answer) => answer.items,
                 Err(err) => {
                     tracing::debug!(%err, "no leader tells what stacks have left over");
                     continue;
@@ -108,29 +123,84 @@ impl Sweeper {
         }
     }
 
-    /// All items of this node, and whether each is left over. A node without any asks nothing.
-    async fn ask(&self, link: &Link) -> Result<Vec<(Item, bool)>, RpcError> {
+    /// Removes the unused build cache and then old releases, until the disk is at its low mark.
+    pub(super) async fn make_room(&self, link: Option<&Link>, controller: &ImageController) {
+        let _alone = self.making_room.lock().await;
+        self.clear_caches().await;
+        let Some(link) = link.filter(|_| !controller.has_room()) else { return };
+        let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_WAIT_MAX, self.ask(link)).await else {
+            tracing::debug!("no leader tells which releases may go");
+            return;
+        };
+        for item in answer.expendable {
+            if let Item::Image { id, .. } = &item {
+                self.remove_ended_tasks(id).await;
+            }
+            self.remove(item).await;
+            // The steps that built the image still hold its layers.
+            self.clear_caches().await;
+            if controller.has_room() {
+                return;
+            }
+        }
+    }
+
+    /// The containers of replaced tasks stay for `svc ps`, and would keep several releases each.
+    /// Their logs outlast them, and so do their volumes.
+    async fn remove_ended_tasks(&self, image: &Digest) {
+        let all = self.engine.list_shared(ListFilter { all: true, ..ListFilter::default() }).await;
+        for info in all.unwrap_or_default() {
+            let how = RemoveOptions { force: false, volumes: false };
+            if info.image_id == image.to_string()
+                && info.config.owner.task().is_some()
+                && info.state.status == ContainerStatus::Exited
+                && let Err(err) = self.engine.remove(&info.id.to_string(), how).await
+            {
+                tracing::debug!(container = info.name, err = %chain(&err), "an ended task stays");
+            }
+        }
+    }
+
+    async fn clear_caches(&self) {
+        if let Some(caches) = self.caches.get() {
+            caches.clear().await;
+        }
+    }
+
+    /// Remembers which images are releases. The leader knows only those in a history.
+    pub(super) async fn note_releases(&self, needs: Needs) {
         let store = self.engine.image_store().clone();
-        let images = blocking(move || store.stack_images()).await?;
+        if let Ok(Err(err)) = blocking(move || store.note_releases(&needs.images)).await {
+            tracing::debug!(err = %chain(&err), "failed to note the images of services");
+        }
+    }
+
+    /// A node without any item asks nothing.
+    async fn ask(&self, link: &Link) -> Result<Judgement, RpcError> {
+        let store = self.engine.image_store().clone();
+        let (images, releases) = blocking(move || (store.stack_images(), store.releases())).await?;
         let caches = match self.caches.get() {
             Some(caches) => caches.list().await,
             None => BTreeMap::new(),
         };
-        if images.is_empty() && caches.is_empty() {
-            return Ok(Vec::new());
+        let mut by_id = BTreeMap::new();
+        for StackImage { id, tagged, .. } in
+            images.iter().chain(releases.iter().map(|it| &it.image))
+        {
+            by_id.insert(id.clone(), Item::Image { id: id.clone(), tagged: *tagged });
         }
-        let held =
-            StackHoldings { images: images.clone(), caches: caches.keys().cloned().collect() };
+        if by_id.is_empty() && caches.is_empty() {
+            return Ok(Judgement::default());
+        }
+        let held = StackHoldings { images, caches: caches.keys().cloned().collect(), releases };
         let found: StackLeftovers = link.ask(ImageRequest::Leftovers(held)).await?;
-        let images = images.into_iter().map(|image| {
-            let is_left_over = found.images.contains(&image.id);
-            (Item::Image { id: image.id, tagged: image.tagged }, is_left_over)
-        });
+        let expendable = found.expendable.iter().filter_map(|id| by_id.get(id).cloned()).collect();
+        let images = by_id.into_iter().map(|(id, item)| (item, found.images.contains(&id)));
         let caches = caches.into_iter().map(|(stack, used)| {
             let is_left_over = found.caches.contains(&stack);
             (Item::Cache { stack, used }, is_left_over)
         });
-        Ok(images.chain(caches).collect())
+        Ok(Judgement { items: images.chain(caches).collect(), expendable })
     }
 
     async fn remove(&self, item: Item) {
@@ -154,8 +224,8 @@ impl Sweeper {
         // running container.
         let how = Removal { force: true, keep_parents: true, ..Removal::default() };
         match self.engine.image_remove(&image, how).await {
-            Ok(_) => tracing::info!(image, "an image that a stack has left over was removed"),
-            Err(err) => tracing::debug!(image, err = %chain(&err), "a stack's image stays"),
+            Ok(_) => tracing::info!(image, "the image of an old release was removed"),
+            Err(err) => tracing::debug!(image, err = %chain(&err), "an old release stays"),
         }
     }
 }

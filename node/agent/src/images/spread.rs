@@ -116,7 +116,10 @@ impl Spread {
         let mut for_spares = orders.subscribe();
         let clean = async {
             while for_cleaning.changed().await.is_ok() {
-                let idle = for_cleaning.borrow_and_update().idle.clone();
+                let ImageDirectives { idle, needs, .. } = for_cleaning.borrow_and_update().clone();
+                if let Some(needs) = needs {
+                    self.0.sweeper.note_releases(needs).await;
+                }
                 controller.clean(&idle).await;
             }
         };
@@ -436,6 +439,20 @@ impl Spread {
     /// From now on, the entries of stacks that have gone are removed from `caches`.
     pub fn sweep_caches(&self, caches: Box<dyn StackCaches>) {
         self.0.sweeper.caches.get_or_init(|| caches);
+    }
+
+    /// Whether the disk is above the high mark of `image-disk-marks`.
+    pub fn is_pressed(&self) -> bool {
+        self.0.controller.is_pressed()
+    }
+
+    /// Removes the unused build cache and then old releases, until the disk is at its low mark.
+    /// Without a leader, all releases stay.
+    pub fn make_room(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let link = self.link().ok();
+            self.0.sweeper.make_room(link.as_ref(), &self.0.controller).await;
+        })
     }
 
     /// Gets a build step from another node, with its layer on `below`.

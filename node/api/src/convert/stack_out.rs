@@ -70,6 +70,7 @@ pub(crate) fn status(view: StackView) -> wire::StackStatus {
         versions: view.versions.into_iter().map(version).collect(),
         services: view.members.into_iter().map(service).collect(),
         pruned: view.pruned,
+        without_images: view.without_images,
         error: view.error,
         rollback_cause: view.reversal.and_then(|reversal| reversal.cause),
         canary: view.canary.map(canary),

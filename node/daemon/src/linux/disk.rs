@@ -1,11 +1,10 @@
 //! Watches whether the data root is nearly out of space or inodes, and frees what can be made
 //! again.
 //!
-//! It never removes a container, a volume, a log or a user's image. The copies of images that the
-//! cluster can do without go earlier, at `image-disk-marks`.
+//! It never touches a volume, a plain container, or an image that no service has had. See
+//! docs/reference/disk.md.
 
-use shoal_api::BuildCache;
-use shoal_model::error::chain;
+use shoal_agent::images::Spread;
 use shoal_model::node::DiskShortage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -52,20 +51,20 @@ impl DiskWatch {
     }
 
     /// Runs until it is dropped.
-    pub(crate) async fn run(self, cache: BuildCache) {
+    pub(crate) async fn run(self, spread: Spread) {
         let mut clean_at = Instant::now();
         loop {
-            if self.look().await.is_none() {
+            let is_short = self.look().await.is_some();
+            let is_small = || {
+                shoal_history::usage::disk_space(&self.data_root)
+                    .is_ok_and(|[_, free]| free < ENOUGH_BYTES)
+            };
+            let needs_room = is_short || (spread.is_pressed() && is_small());
+            if !needs_room {
                 clean_at = Instant::now();
             } else if Instant::now() >= clean_at {
+                spread.make_room().await;
                 clean_at = Instant::now() + CLEAN_PERIOD;
-                match cache.clear().await {
-                    Ok(0) => {}
-                    Ok(bytes) => tracing::info!(bytes, "removed the build cache to free the disk"),
-                    Err(err) => {
-                        tracing::warn!(err = chain(&err), "failed to remove the build cache")
-                    }
-                }
             }
             shoal_spawn::beat::pause(WATCH_PERIOD).await;
         }

@@ -1,6 +1,7 @@
 //! The images that this node can give to others.
 
 use crate::content::ContentError;
+use crate::image::Image;
 use crate::index::{Index, KeepReason, Origin};
 use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
 use crate::store::{ImageStore, Inner};
@@ -12,7 +13,7 @@ use shoal_model::images::{
 };
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
-use shoal_model::stack_images::{StackImage, stack_of};
+use shoal_model::stack_images::{ReleaseImage, StackImage, stack_of};
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
@@ -49,24 +50,50 @@ impl ImageStore {
     /// name. Blocks.
     pub fn stack_images(&self) -> Vec<StackImage> {
         let index = self.inner.index();
-        let of_stack = |image: crate::image::Image| {
-            let stack = image.stack()?;
-            let names = image.repo_tags.iter().chain(&image.repo_digests);
-            let own = names.map(|name| {
-                Reference::parse(name).ok().filter(|name| stack_of(name).as_deref() == Some(stack))
-            });
-            let mut tags = own.collect::<Option<Vec<_>>>()?;
-            let pinned = tags.iter().filter_map(Reference::digest);
-            let twins =
-                index.notes.get(&image.id).into_iter().flat_map(|notes| &notes.shared.twins);
-            let kept = index.origin(&image.id).into_iter().flat_map(|origin| &origin.kept);
-            let digests = pinned.chain([&image.manifest]).chain(index.indexes(&image.id));
-            let digests = digests.chain(twins).chain(kept).cloned().collect();
-            tags.retain(|name| name.digest().is_none());
-            let (stack, id) = (stack.to_owned(), image.id.clone());
-            Some(StackImage { stack, id, digests, tags, tagged: image.tagged })
-        };
-        self.list().into_iter().filter_map(of_stack).take(HOLDINGS_MAX).collect()
+        let own = self.list().into_iter().filter(is_only_of_its_stack);
+        own.map(|image| described(&index, &image)).take(HOLDINGS_MAX).collect()
+    }
+
+    /// The images that [`Self::note_releases`] was given. One of a stack is left out once somebody
+    /// has given it a name outside of that stack. Blocks.
+    pub fn releases(&self) -> Vec<ReleaseImage> {
+        let index = self.inner.index();
+        let all =
+            self.list().into_iter().filter(|it| it.stack().is_none() || is_only_of_its_stack(it));
+        let releases = all.filter_map(|image| {
+            let notes = index.notes.get(&image.id)?;
+            Some(ReleaseImage {
+                service: notes.service.clone()?,
+                is_borrowed: notes.shared.borrowed && image.repo_tags.is_empty(),
+                image: described(&index, &image),
+            })
+        });
+        releases.take(HOLDINGS_MAX).collect()
+    }
+
+    /// Remembers that each of these images is that of the service with the given name. Blocks.
+    ///
+    /// # Errors
+    /// The list of images can't be written.
+    pub fn note_releases(&self, images: &BTreeMap<Reference, String>) -> Result<(), ContentError> {
+        let index = self.inner.index();
+        let found = images.iter().filter_map(|(name, service)| {
+            Some((self.ids_of(std::iter::once(name)).pop_first()?, service))
+        });
+        let new: Vec<_> = found
+            .filter(|(id, _)| index.notes.get(id).is_none_or(|it| it.service.is_none()))
+            .collect();
+        if new.is_empty() {
+            return Ok(());
+        }
+        self.inner.change(|changed| {
+            for (id, service) in new {
+                if changed.images.contains_key(&id) {
+                    changed.notes_mut(&id).service = Some(service.clone());
+                }
+            }
+            Ok(())
+        })
     }
 
     /// Whether a container, also a stopped one, or a build uses the image with this id.
@@ -181,6 +208,27 @@ impl ImageStore {
         let used = disk.files().saturating_sub(disk.files_free());
         space.max(used.saturating_mul(100).checked_div(disk.files()))
     }
+}
+
+fn names_of(image: &Image) -> impl Iterator<Item = Reference> {
+    image.repo_tags.iter().chain(&image.repo_digests).filter_map(|name| Reference::parse(name).ok())
+}
+
+fn is_only_of_its_stack(image: &Image) -> bool {
+    image.stack().is_some()
+        && names_of(image).all(|name| stack_of(&name).as_deref() == image.stack())
+}
+
+fn described(index: &Index, image: &Image) -> StackImage {
+    let mut tags: Vec<_> = names_of(image).collect();
+    let pinned = tags.iter().filter_map(Reference::digest);
+    let twins = index.notes.get(&image.id).into_iter().flat_map(|notes| &notes.shared.twins);
+    let kept = index.origin(&image.id).into_iter().flat_map(|origin| &origin.kept);
+    let digests = pinned.chain([&image.manifest]).chain(index.indexes(&image.id));
+    let digests = digests.chain(twins).chain(kept).cloned().collect();
+    tags.retain(|name| name.digest().is_none());
+    let stack = image.stack().unwrap_or_default().to_owned();
+    StackImage { stack, id: image.id.clone(), digests, tags, tagged: image.tagged }
 }
 
 impl Inner {

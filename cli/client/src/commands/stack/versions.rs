@@ -35,6 +35,7 @@ struct Row {
     created_at: Option<String>,
     author: String,
     state: &'static str,
+    images: &'static str,
     note: String,
     commit: String,
     branch: String,
@@ -67,6 +68,7 @@ pub(super) async fn history(client: &Client, stack: &str, format: Option<&str>) 
         ("COMMIT", "Commit"),
         ("BRANCH", "Branch"),
         ("MESSAGE", "Message"),
+        ("IMAGES", "Images"),
         ("NOTE", "Note"),
     ];
     let rows = list::rows(rows.into_iter().filter_map(|row| serde_json::to_value(row).ok()));
@@ -82,6 +84,7 @@ fn row(status: &StackStatus, version: &StackVersion, changes: Option<String>) ->
             .map(|at| local_time::rfc3339(at, false)),
         author: version.author.clone().unwrap_or_default(),
         state: outcome::state_word(status, version),
+        images: if status.without_images.contains(&version.version) { "gone" } else { "kept" },
         note: rollback.or(changes).unwrap_or_default(),
         commit: release.short_commit(),
         branch: release.branch,

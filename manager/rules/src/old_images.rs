@@ -1,0 +1,54 @@
+//! Whether an earlier version still has its images. `is_lost` says whether neither a node nor a
+//! registry has an image.
+
+use crate::Failure;
+use shoal_model::ServiceSpec;
+use shoal_model::control::Steering;
+use shoal_model::control::request::SteerService;
+use shoal_model::reference::Reference;
+use shoal_model::stack::StackVersion;
+use shoal_store::State;
+
+/// Refuses a return to `version` of a stack if its tasks could not start.
+pub fn check_version(
+    state: &State,
+    version: &StackVersion,
+    is_lost: &dyn Fn(&Reference) -> bool,
+) -> Result<(), Failure> {
+    let mut services = state.parts_of(version.deployment_id).filter_map(|it| it.item.service());
+    services.try_for_each(|service| check_spec(state, &service.spec, version.number, is_lost))
+}
+
+/// The same for a request that may return one service to a version.
+pub fn check_steering(
+    state: &State,
+    request: &SteerService,
+    is_lost: &dyn Fn(&Reference) -> bool,
+) -> Result<(), Failure> {
+    let Steering::RollBackTo(number) = request.steering else { return Ok(()) };
+    let version = state.service(request.id).and_then(|service| service.version_shown_as(number));
+    version.map_or(Ok(()), |version| check_spec(state, &version.spec, number, is_lost))
+}
+
+/// An image that the service has now is no obstacle.
+fn check_spec(
+    state: &State,
+    spec: &ServiceSpec,
+    number: u64,
+    is_lost: &dyn Fn(&Reference) -> bool,
+) -> Result<(), Failure> {
+    let present = state.service_by_name(&spec.name).map(|service| &service.spec.task.container);
+    let others = spec
+        .task
+        .container
+        .images()
+        .filter(|image| !present.is_some_and(|it| it.images().any(|own| own == *image)));
+    if !others.filter_map(|image| Reference::parse(image).ok()).any(|image| is_lost(&image)) {
+        return Ok(());
+    }
+    Err(Failure::precondition(format!(
+        "version {number} can't come back, because no node that is up still has its image of service \
+         `{}`: choose another version with `--to`, or check that code out and deploy it",
+        spec.name
+    )))
+}

@@ -1,0 +1,23 @@
+//! Lets the control API ask the tracker of images which releases can't come back.
+
+use shoal_model::reference::Reference;
+use shoal_store::State;
+use std::sync::{Arc, OnceLock};
+
+type Lookup = Box<dyn Fn(&State, &Reference) -> bool + Send + Sync>;
+
+/// The images that neither a node nor a registry has. Clones share one tracker.
+#[derive(Clone, Default)]
+pub struct LostImages(Arc<OnceLock<Lookup>>);
+
+impl LostImages {
+    /// Only the first call counts.
+    pub(crate) fn answer_with(&self, lookup: Lookup) {
+        self.0.get_or_init(|| lookup);
+    }
+
+    /// An image of which the leader knows too little is not lost.
+    pub(crate) fn has(&self, state: &State, image: &Reference) -> bool {
+        self.0.get().is_some_and(|is_lost| is_lost(state, image))
+    }
+}
