@@ -246,6 +246,8 @@ kinds! {
     CopyUnknown = "copy_unknown",
     /// A move has stopped a project in Docker, and the cluster does not run it.
     MoveUnfinished = "move_unfinished",
+    /// A service or a container was filling a disk that has data.
+    DiskFilled = "disk_filled",
 }
 
 impl ConditionKind {

@@ -113,6 +113,44 @@ pub struct NodeDescription {
     /// Nothing is decided by it.
     #[serde(default, with = "crate::codec::Added::<10, 221>")]
     pub unfinished_moves: Vec<String>,
+    /// Those that have filled its disk lately. Nothing is decided by it.
+    #[serde(default, with = "crate::codec::Added::<10, 455>")]
+    pub disk_fillers: Vec<DiskFiller>,
+}
+
+/// A service or a plain container that was filling a disk with data on it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DiskFiller {
+    pub name: String,
+    pub is_service: bool,
+    pub remedy: DiskRemedy,
+}
+
+impl DiskFiller {
+    /// The most that one node names.
+    pub const NAMED_MAX: usize = 4;
+}
+
+/// What a node has done about a [`DiskFiller`], the mildest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DiskRemedy {
+    /// It has data, or is a plain container.
+    OnlyNamed,
+    /// The task had ended already.
+    FilesRemoved,
+    LogEmptied,
+    Stopped,
+}
+
+impl std::fmt::Display for DiskRemedy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(match self {
+            Self::OnlyNamed => "left running",
+            Self::FilesRemoved => "the files of an ended task were removed",
+            Self::LogEmptied => "its log was emptied",
+            Self::Stopped => "its task was stopped",
+        })
+    }
 }
 
 /// What the file system of a node's data root is nearly out of.

@@ -157,6 +157,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "shoal-daemon",
         &[
+            "shoal-tree",
             "shoal-ingress",
             "shoal-api",
             "shoal-queries",

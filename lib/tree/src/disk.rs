@@ -1,11 +1,63 @@
 //! How large files are read and written.
 
 use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes read from a file at a time.
 pub const READ_BYTES: usize = 256 << 10;
 /// A large file that will be kept goes to the disk in pieces of this size.
 pub const WRITE_BACK_BYTES: u64 = 4 << 20;
+
+/// What a file takes besides its content.
+pub const ENTRY_BYTES: u64 = 4 << 10;
+/// A [`Pace`] asks for room each time it has counted this much. Smaller jobs never ask.
+const PACE_BYTES: u64 = 1 << 20;
+
+/// Says whether bulk writes may go on to the file system of a file. It may block to make room.
+pub type RoomCheck = Box<dyn Fn(BorrowedFd<'_>) -> bool + Send + Sync>;
+
+static ROOM_CHECK: OnceLock<RoomCheck> = OnceLock::new();
+
+/// From now on, every [`Pace`] of this process asks `check`. Only the first call counts.
+pub fn check_room_with(check: RoomCheck) {
+    ROOM_CHECK.get_or_init(|| check);
+}
+
+/// Counts the writes of one bulk job, such as a layer, so that it ends before the disk is full.
+#[derive(Debug, Default)]
+pub struct Pace(AtomicU64);
+
+impl Pace {
+    /// Comes before `bytes` are written to `file` or into that directory. Blocks.
+    ///
+    /// # Errors
+    /// `ENOSPC`, if the rest of the disk is kept for others.
+    pub fn admit(&self, file: &impl AsFd, bytes: u64) -> io::Result<()> {
+        let before = self.0.fetch_add(bytes, Ordering::Relaxed);
+        let is_due = before % PACE_BYTES + bytes >= PACE_BYTES;
+        if is_due && ROOM_CHECK.get().is_some_and(|has_room| !has_room(file.as_fd())) {
+            return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+        }
+        Ok(())
+    }
+}
+
+/// A file that is written at a [`Pace`].
+#[derive(Debug)]
+pub struct PacedFile(pub std::fs::File, pub Pace);
+
+impl io::Write for PacedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.1.admit(&self.0, bytes.len() as u64)?;
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
 
 /// Whether `err` says that no room, quota or inode is left.
 pub fn is_disk_full(err: &io::Error) -> bool {

@@ -3,6 +3,7 @@
 //! Any name can turn into a link at any time. Directories are therefore resolved inside the root,
 //! the last component is never followed, and metadata is set by descriptor.
 
+use super::disk::{ENTRY_BYTES, Pace};
 use super::names::{normal, path_of};
 use super::pack::Packer;
 use super::read::malformed;
@@ -39,6 +40,7 @@ pub struct Extractor<'a> {
     root: &'a Root,
     base: &'a Path,
     clash: Clash,
+    pace: Pace,
     /// The directories above the last entry, with their times. Filling a directory changes its
     /// time.
     unfinished: Vec<(PathBuf, (i64, u32))>,
@@ -47,7 +49,7 @@ pub struct Extractor<'a> {
 impl<'a> Extractor<'a> {
     /// Entries are relative to `base`, which keeps its own owner and mode.
     pub fn new(root: &'a Root, base: &'a Path, clash: Clash) -> Self {
-        Self { root, base, clash, unfinished: Vec::new() }
+        Self { root, base, clash, pace: Pace::default(), unfinished: Vec::new() }
     }
 
     /// Writes one entry and its missing parents. An error keeps its kind and names the file.
@@ -126,6 +128,7 @@ impl<'a> Extractor<'a> {
         entry: &Entry,
         data: &mut dyn BufRead,
     ) -> io::Result<()> {
+        self.pace.admit(&parent.fd, ENTRY_BYTES)?;
         let device = makedev(entry.device.0.into(), entry.device.1.into());
         let node = |kind| mknodat(&parent.fd, name, kind, Mode::S_IRUSR, device);
         match entry.kind {
@@ -135,11 +138,13 @@ impl<'a> Extractor<'a> {
                 // A set-group-ID directory has passed on its own group.
                 set_owner(&file, entry)?;
                 let file = std::fs::File::from(file);
-                return write_file(data, &file, entry).map(drop).map_err(|err| match err {
-                    UnpackError::Write { err, .. } => err,
-                    UnpackError::DiskFull { .. } => Errno::ENOSPC.into(),
-                    other => malformed(chain(&other)),
-                });
+                return write_file(data, &file, entry, &self.pace).map(drop).map_err(
+                    |err| match err {
+                        UnpackError::Write { err, .. } => err,
+                        UnpackError::DiskFull { .. } => Errno::ENOSPC.into(),
+                        other => malformed(chain(&other)),
+                    },
+                );
             }
             Kind::HardLink => {
                 let (dir, target) = self.locate(&entry.link).ok_or(Errno::EINVAL)?;

@@ -6,7 +6,7 @@
 
 use super::read::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
 use crate::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
-use crate::disk::{WRITE_BACK_BYTES, is_disk_full, start_write_back};
+use crate::disk::{ENTRY_BYTES, Pace, WRITE_BACK_BYTES, is_disk_full, start_write_back};
 use crate::tarball::{Entry, Kind, TarError, TarReader};
 use crate::xattr::{OPAQUE_XATTR, set_portable, set_xattr};
 use nix::errno::Errno;
@@ -116,8 +116,13 @@ pub fn unpack(
 ) -> Result<Unpacked, UnpackError> {
     let tree = Confined::open(root)
         .map_err(|err| UnpackError::Write { path: root.display().to_string(), err })?;
-    let mut unpacker =
-        Unpacker { tree, directories: Vec::new(), directory_bytes: 0, done: Unpacked::default() };
+    let mut unpacker = Unpacker {
+        tree,
+        pace: Pace::default(),
+        directories: Vec::new(),
+        directory_bytes: 0,
+        done: Unpacked::default(),
+    };
     while let Some(entry) = tar.next_entry()? {
         unpacker.done.entries += 1;
         if unpacker.done.entries > limits.entries_max {
@@ -141,6 +146,7 @@ type DirectoryTime = (Box<[u8]>, (i64, u32));
 
 struct Unpacker {
     tree: Confined,
+    pace: Pace,
     /// Filling a directory changes its time, so that directories get theirs at the end.
     directories: Vec<DirectoryTime>,
     directory_bytes: usize,
@@ -173,6 +179,7 @@ impl Unpacker {
             return self.whiteout(parent, hidden, entry);
         }
         let dir = self.tree.parent(parent).map_err(fail)?;
+        self.pace.admit(&dir, ENTRY_BYTES).map_err(fail)?;
         match entry.kind {
             Kind::Directory => {
                 self.directory(&dir, &path, name, entry).map_err(fail)?;
@@ -181,7 +188,7 @@ impl Unpacker {
             Kind::File => {
                 let file = self.replace(&dir, name, |dir| create(dir, name)).map_err(fail)?;
                 let file = File::from(file);
-                self.done.bytes += write_file(tar, &file, entry)?;
+                self.done.bytes += write_file(tar, &file, entry, &self.pace)?;
                 if entry.stored_bytes() >= WRITE_BACK_BYTES_MIN {
                     start_write_back(&file);
                 }
@@ -375,6 +382,7 @@ pub(crate) fn write_file(
     tar: &mut dyn BufRead,
     mut file: &File,
     entry: &Entry,
+    pace: &Pace,
 ) -> Result<u64, UnpackError> {
     let whole = [(0, entry.size)];
     let pieces = entry.sparse.as_deref().unwrap_or(&whole);
@@ -391,6 +399,7 @@ pub(crate) fn write_file(
                 return Err(TarError::Read(io::ErrorKind::UnexpectedEof.into()).into());
             }
             let count = usize::try_from(left).unwrap_or(usize::MAX).min(data.len());
+            pace.admit(file, count as u64).map_err(fail)?;
             file.write_all(&data[..count]).map_err(fail)?;
             tar.consume(count);
             if left % WRITE_BACK_BYTES < count as u64 && left >= WRITE_BACK_BYTES {

@@ -4,7 +4,7 @@ use ipnet::IpNet;
 use shoal_model::cluster::Trust;
 use shoal_model::error::{is_printable, printable_bytes};
 use shoal_model::network::WireGuardDescription;
-use shoal_model::node::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
+use shoal_model::node::{DiskFiller, MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
 use shoal_model::resources::{
     GENERIC_RESOURCES_MAX, GenericResource, GenericResources, is_generic_kind,
 };
@@ -65,6 +65,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         boot,
         is_ipv6_only,
         unfinished_moves,
+        disk_fillers,
     } = reported;
     let mut notes = Corrections::default();
     let is_usable = |addr: &SocketAddr| is_of_machine(state, addr.ip());
@@ -102,12 +103,20 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         volumes: notes.fix("volume plugins", &volumes, volume_support),
         boot,
         is_ipv6_only,
+        disk_fillers: Vec::from_iter(
+            disk_fillers.into_iter().take(DiskFiller::NAMED_MAX).map(bounded_filler),
+        ),
         unfinished_moves: notes.fix("moves from Docker", &unfinished_moves, |all| {
             all.iter().filter(|name| is_project_name(name)).take(MOVES_MAX).cloned().collect()
         }),
     };
     description.corrections.extend(notes.into_text());
     description
+}
+
+fn bounded_filler(filler: DiskFiller) -> DiskFiller {
+    let plain = filler.name.chars().filter(|it| it.is_ascii_alphanumeric() || "-_.".contains(*it));
+    DiskFiller { name: plain.take(WORD_BYTES_MAX).collect(), ..filler }
 }
 
 /// The name becomes a word of a command that the user is told to run.

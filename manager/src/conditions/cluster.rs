@@ -197,6 +197,7 @@ clones::of_node(inputs, node),
 files_set_aside(inputs, &about, node),
         unfinished_move(inputs, &about, node),
         unknown_copies(inputs, &about, node),
+        disk_filled(inputs, &about, node, &format!("shoal node df {argument}")),
     ]
 }
 
@@ -219,6 +220,26 @@ fn unknown_copies(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Fin
     );
     let finding = about.plain_warning(Kind::CopyUnknown, &reason, "shoal volume ls --cluster");
     Some(finding.quoting(&names.join(" ")).graded(Severity::Notice, are_replaced))
+}
+
+/// A service that has been removed fills nothing any more.
+fn disk_filled(inputs: &Inputs<'_>, about: &About, node: &Node, command: &str) -> Option<Finding> {
+    let each = node.description.as_ref()?.disk_fillers.iter().filter_map(|filler| {
+        let remedy = Sentence::public(filler.remedy);
+        Some(if filler.is_service {
+            let name =
+                Sentence::owned(&filler.name, inputs.state.service_by_name(&filler.name)?.stack());
+            sentence!("service `{name}` ({remedy})", name, remedy)
+        } else {
+            let name = Sentence::owned(&filler.name, None);
+            sentence!("container `{name}` ({remedy})", name, remedy)
+        })
+    });
+    let each = Some(Vec::from_iter(each)).filter(|each| !each.is_empty())?;
+    let fillers = Sentence::join(each, ", ");
+    let reason =
+        sentence!("the disk of node `{about}` was being filled by {fillers}", about, fillers);
+    Some(about.warning(Kind::DiskFilled, &reason, &Sentence::public(command)))
 }
 
 /// Once the stack has services, their conditions say what is wrong.

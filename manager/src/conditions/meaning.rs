@@ -28,6 +28,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::DiskLow, ..) => {
             "What runs there keeps running. If the disk fills up, databases on it can no longer write."
         }
+        (Kind::DiskFilled, ..) => {
+            "The last room of the disk is kept for data. A task that was stopped starts again with empty files. What was left running can still fill the disk, and then databases can no longer write."
+        }
         (Kind::MemoryLow, ..) => {
             "Visitors may wait longer, and the kernel may soon kill a program on this machine."
         }

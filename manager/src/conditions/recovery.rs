@@ -75,6 +75,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::MoveUnfinished => now("has no unfinished move from Docker any more"),
         Kind::CopyUnknown => when(is_up, "has no unknown standby copy any more"),
         Kind::NodeCloned => now("is one machine again"),
+        Kind::DiskFilled => when(is_up, "reports nothing that fills its disk any more"),
         Kind::DiskLow => when(is_up, "has enough free disk space again"),
         Kind::MemoryLow => when(is_up, "has enough free memory again"),
         Kind::MeshPathBroken => now("has working paths between all nodes that are up"),

@@ -301,6 +301,7 @@ impl AgentHandle {
                 trust: old.trust.take(),
                 bulk_addr: old.bulk_addr,
                 disk_shortage: old.disk_shortage,
+                disk_fillers: std::mem::take(&mut old.disk_fillers),
                 is_short_of_memory: old.is_short_of_memory,
                 is_shutting_down: old.is_shutting_down,
                 volumes: std::mem::take(&mut old.volumes),
@@ -321,6 +322,13 @@ impl AgentHandle {
     pub fn describe_disk(&self, shortage: Option<DiskShortage>) {
         self.description.send_if_modified(|old| {
             std::mem::replace(&mut old.disk_shortage, shortage) != shortage
+        });
+    }
+
+    /// Tells the managers who has filled this node's disk lately.
+    pub fn describe_fillers(&self, fillers: &[shoal_model::node::DiskFiller]) {
+        self.description.send_if_modified(|old| {
+            std::mem::replace(&mut old.disk_fillers, fillers.to_vec()) != fillers
         });
     }
 

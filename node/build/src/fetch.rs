@@ -66,12 +66,14 @@ pub(crate) async fn download(
         let mut file = tokio::fs::File::create_new(to).await?;
         let mut hasher = Hasher::new(algorithm);
         let mut bytes = 0;
+        let pace = shoal_tree::disk::Pace::default();
         while let Some(chunk) = body.try_next().await? {
             bytes += chunk.len() as u64;
             if bytes > LAYER_FILE_BYTES_MAX {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
             hasher.update(&chunk);
+            pace.admit(&file, chunk.len() as u64)?;
             file.write_all(&chunk).await?;
         }
         file.flush().await?;

@@ -13,6 +13,7 @@ use shoal_delta::{Applied, Base, DeltaError};
 use shoal_image::{ChunkReader, Digest, sha256};
 use shoal_tree::LAYER_BYTES_MAX;
 use shoal_tree::compression::decompressed;
+use shoal_tree::disk::{Pace, PacedFile};
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::path::Path;
@@ -75,7 +76,7 @@ fn replace(
     let kept = dir.join(BASE_FILE);
     let staged = scratch.0.join(BASE_FILE);
     let mut delta = decompressed(delta)?;
-    let mut output = BufWriter::new(File::create(&staged)?);
+    let mut output = BufWriter::new(PacedFile(File::create(&staged)?, Pace::default()));
     let Applied { bytes, is_base } =
         shoal_delta::apply(&Base::open(&kept), &mut delta, &mut output, LAYER_BYTES_MAX)?;
     let file = File::open(&staged)?;

@@ -234,7 +234,8 @@ pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Res
         let tail = String::from_utf8_lossy(&tail);
         let lines = tail.lines().skip(tail.lines().count().saturating_sub(TAIL_LINES_MAX));
         let command = info.config.cmd.as_deref().unwrap_or_default().join(" ");
-        let mut output: String = lines.flat_map(|line| ["\n  | ", line]).collect();
+        let mut output: String =
+            lines.chain(info.state.error.lines()).flat_map(|line| ["\n  | ", line]).collect();
         output.extend(kill.map(|note| format!("\n{note}")));
         return Err(BuildError::Command { command, code, output });
     }

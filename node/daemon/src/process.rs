@@ -413,7 +413,8 @@ fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>, page: ServePage) -
 /// Watches the disk, records the usage and the requests, keeps the logs of removed tasks, and sends
 /// the audit log, until the result is dropped.
 fn watch_resources(daemon: &Daemon, options: &DaemonOptions) -> impl Sized + use<> {
-    let disk = shoal_spawn::spawn(daemon.disk.clone().run(daemon.spread.clone()));
+    let disk =
+        shoal_spawn::spawn(daemon.disk.clone().run(daemon.engine.clone(), daemon.spread.clone()));
     let recorder = &daemon.this_node.responder.usage;
     let usage = shoal_spawn::spawn(recorder.run(daemon.engine.clone(), options.usage_period));
     let take = crate::linux::request_source(daemon.proxy.clone());

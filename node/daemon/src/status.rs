@@ -71,9 +71,10 @@ impl Reporter {
         }
     }
 
-    /// Measures the memory, and notes when conditions begin.
+    /// Measures the memory, passes on who fills the disk, and notes when conditions begin.
     async fn follow_memory(&self) {
         loop {
+            self.lifecycle.agent().inspect(|agent| agent.describe_fillers(&self.disk.fillers()));
             let is_short = self.memory.look();
             self.lifecycle.agent().inspect(|agent| agent.describe_memory(is_short));
             self.of_machine();
@@ -99,7 +100,8 @@ impl Reporter {
                 sleep(VERDICT_PERIOD).await;
             }
             let lost_quorum = manager.lost_quorum().map(|it| self.blame_address(it));
-            return Ok(of_cluster(&manager, node_id, lost_quorum, access));
+            let own = lost_quorum.or_else(|| self.misplaced(&manager, node_id));
+            return Ok(of_cluster(&manager, node_id, own, access));
         }
         access.require(Role::Admin, None)?;
         let (conditions, containers) = self.local().await?;
@@ -134,7 +136,15 @@ impl Reporter {
         let shortage = *self.disk.shortage().borrow();
         let disk = shortage.map(|it| (Kind::DiskLow, format!("is {it}"), "shoal system df"));
         let memory = (Kind::MemoryLow, "is nearly out of memory".to_owned(), "shoal stats");
-        let short = disk.into_iter().chain(self.memory.is_short().then_some(memory));
+        let plain = self.disk.fillers().into_iter().find(|filler| !filler.is_service);
+        let filled = plain.filter(|_| shortage.is_some()).map(|filler| {
+            (
+                Kind::DiskFilled,
+                format!("has its disk filled by container `{}`", filler.name),
+                "shoal ps --size",
+            )
+        });
+        let short = disk.into_iter().chain(filled).chain(self.memory.is_short().then_some(memory));
         let mut found: Vec<_> = short
             .map(|(kind, what, command)| new(kind, Severity::Warning, &what, command))
             .collect();
@@ -155,12 +165,20 @@ impl Reporter {
         found
     }
 
+    /// The store names a lost address only once the node is down, which takes long after an
+    /// announced restart.
+    fn misplaced(&self, manager: &ManagerHandle, node_id: NodeId) -> Option<Condition> {
+        let absence = self.of_machine().into_iter().find(|it| it.kind == Kind::Disconnected)?;
+        let is_named = manager.store().view().node(node_id)?.status.state == NodeState::Down;
+        (!is_named && self.lifecycle.lost_address().is_some()).then_some(absence)
+    }
+
     /// Rewords a condition about a missing leader, if this machine's new address is the cause.
     fn blame_address(&self, condition: Condition) -> Condition {
         let Some(lost) = self.lifecycle.lost_address() else { return condition };
         let reason = format!(
-            "`{}` no longer has its address {lost}, and finds no leader. If managers have new \
-             addresses, name the present addresses of all nodes, on a manager",
+            "`{}` no longer has its address {lost}, and is cut off from its cluster. Unless it is \
+             a clone, name the present addresses of all nodes, on a manager",
             self.hostname
         );
         let Condition { kind, subject, name, severity, since, .. } = condition;
@@ -241,7 +259,7 @@ fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item
 fn of_cluster(
     manager: &ManagerHandle,
     node_id: NodeId,
-    lost_quorum: Option<Condition>,
+    own: Option<Condition>,
     access: &Access,
 ) -> Status {
     let state = manager.store().view();
@@ -250,7 +268,7 @@ fn of_cluster(
     let stored = stored.map(|condition| &**condition);
     // Everybody must learn of a lost quorum, because the rest of the answer may then be out of
     // date.
-    let conditions = stored.chain(&lost_quorum).map(|it| worded_for(&state, access, it)).collect();
+    let conditions = stored.chain(&own).map(|it| worded_for(&state, access, it)).collect();
     // Without a leader nothing can be changed, so nothing can be cured.
     let conditions = write(conditions, |it| leader.and_then(|_| cure(&state, it)));
     let seen = state.services().filter(|service| access.sees(service.stack()));

@@ -63,6 +63,7 @@ pub use config::{
     ContainerConfig, ContainerPort, DeviceMapping, Fencing, HostConfig, LogConfig, NamespaceMode,
     NetworkMode, PortBinding, ResourceLimits, RestartPolicy, TerminalSize,
 };
+pub use container::footprint::{DiskAmount, FileUsage, Footprint, empty_log};
 pub use container::kept_exec::{KeptExec, KeptExecs};
 pub use container::meter::Meter;
 pub use container::stdio::{AttachStreams, Input, Log, Output};
@@ -90,8 +91,8 @@ pub use requests::{
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
 pub use shoal_runtime::{
-    Counters, EndWatch, Memory, NodeGroup, SecretVariable, boot_name, fd_message, oom_score,
-    sandbox,
+    Counters, EndWatch, Frozen, Memory, NodeGroup, SecretVariable, boot_name, fd_message,
+    oom_score, sandbox,
 };
 pub use volume::btrfs;
 pub use volume::gates::{Gate, VolumeRun};

@@ -5,7 +5,7 @@
 
 use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::hash::{Hasher, sha256};
-use shoal_tree::disk::{WRITE_BACK_BYTES, is_disk_full, start_write_back};
+use shoal_tree::disk::{Pace, WRITE_BACK_BYTES, is_disk_full, start_write_back};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -142,6 +142,7 @@ impl Content {
             hasher: Hasher::new(algorithm),
             bytes: 0,
             written_back: 0,
+            pace: Pace::default(),
         })
     }
 
@@ -202,6 +203,7 @@ pub(crate) struct BlobStage {
     hasher: Hasher,
     bytes: u64,
     written_back: u64,
+    pace: Pace,
 }
 
 impl BlobStage {
@@ -212,7 +214,8 @@ impl BlobStage {
         let written = if is_hole {
             self.file.set_len(self.bytes + bytes.len() as u64)
         } else {
-            self.file.write_all_at(bytes, self.bytes)
+            let admitted = self.pace.admit(&self.file, bytes.len() as u64);
+            admitted.and_then(|()| self.file.write_all_at(bytes, self.bytes))
         };
         written.map_err(|err| ContentError::io("write", &self.tmp.0, err))?;
         self.hasher.update(bytes);

@@ -14,11 +14,12 @@ fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_story() {
     let script = include_str!("alerts.sh");
     // No manager has these, so no receiver gets them.
     let local = [ConditionKind::Disconnected, ConditionKind::Unhealthy];
-    // These need a cluster from 0.1.0, a dockerd or a snapshot, so other stories await them.
+    // These need 0.1.0, a dockerd, a snapshot or a small host, so other stories await them.
     let elsewhere = [
         ConditionKind::RoutesUnreviewed,
         ConditionKind::MoveUnfinished,
         ConditionKind::CopyUnknown,
+        ConditionKind::DiskFilled,
     ];
     for kind in
         ConditionKind::ALL.iter().filter(|it| !local.contains(it) && !elsewhere.contains(it))

@@ -1,6 +1,7 @@
 //! User operations on a container: start, signal, freeze, rename, update, remove.
 
 use super::actor::{ContainerActor, fault};
+use super::footprint::empty_layer;
 use super::start::runtime_error;
 use super::state::{State, StopRequest};
 use super::streams;
@@ -20,7 +21,11 @@ use actix::{
 use futures_util::FutureExt as _;
 use shoal_runtime::{EndWatch, ShimError, ShimHandle};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
+
+/// How long the processes of an evicted container have to end.
+const EVICTION_TIME_MAX: Duration = Duration::from_secs(10);
 
 type Atomic<T> = AtomicResponse<ContainerActor, T>;
 
@@ -210,6 +215,41 @@ impl Handler<By<Signal>> for ContainerActor {
             Ok(())
         });
         Box::pin(work.map(|done| done.map_err(|_| EngineError::WorkLost { what: "signal" })?))
+    }
+}
+
+/// Kills the container for the given reason if it runs, and empties its writable layer.
+pub(crate) struct Evict(pub(crate) &'static str);
+message!(Evict => Result<()>);
+
+impl Handler<Evict> for ContainerActor {
+    // Nobody hears of the exit before the room is free, or a successor would take what is left.
+    type Result = Atomic<Result<()>>;
+
+    fn handle(&mut self, Evict(reason): Evict, _: &mut Self::Context) -> Self::Result {
+        let shim = self.state.run().map(|run| run.shim.clone());
+        if shim.is_some() {
+            reason.clone_into(&mut self.stored.error);
+        }
+        let (id, upper) = (self.record.id, self.dir.upper());
+        let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
+            if let Some(shim) = shim {
+                match shim.kill(libc::SIGKILL, true).await {
+                    Ok(()) | Err(ShimError::WrongState { .. } | ShimError::Lost { .. }) => {}
+                    Err(err) => return Err(runtime_error("kill", id)(&err)),
+                }
+                let Ok(ended) = tokio::time::timeout(EVICTION_TIME_MAX, shim.wait()).await else {
+                    return Err(EngineError::conflict(format!("container {id} did not end")));
+                };
+                ended.map_err(|err| runtime_error("kill", id)(&err))?;
+            }
+            blocking("eviction", move || {
+                empty_layer(&upper).map_err(EngineError::disk("empty", upper.as_path()))
+            })
+            .await
+        });
+        let done = work.map(|done| done.unwrap_or(Err(EngineError::WorkLost { what: "eviction" })));
+        AtomicResponse::new(Box::pin(done.into_actor(self)))
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod exec;
 pub(crate) mod exec_output;
 mod exec_table;
 mod first_process;
+pub(crate) mod footprint;
 pub(crate) mod health;
 pub(crate) mod kept_exec;
 pub(crate) mod kills;

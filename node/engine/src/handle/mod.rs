@@ -3,6 +3,7 @@
 mod archive;
 pub(crate) mod commit;
 mod early_signal;
+mod evict;
 pub(crate) mod filters;
 pub(crate) mod freeze;
 pub(crate) mod halt;

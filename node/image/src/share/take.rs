@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 use shoal_model::digest::Digest;
 use shoal_model::hash::Hasher;
 use shoal_model::reference::Reference;
+use shoal_tree::disk::Pace;
 use shoal_tree::disk::READ_BYTES;
 use shoal_tree::disk::{WRITE_BACK_BYTES, start_write_back};
 use shoal_tree::unpack::UnpackError;
@@ -42,6 +43,7 @@ pub struct Part {
     pub blob: Digest,
     pub bytes: u64,
     file: File,
+    pace: Pace,
     path: TmpPath,
     /// Bytes at the start that will not change any more.
     whole: watch::Sender<u64>,
@@ -83,7 +85,8 @@ impl Part {
     /// # Errors
     /// The disk is full, or fails.
     pub fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), ContentError> {
-        let written = self.file.write_all_at(bytes, offset);
+        let admitted = self.pace.admit(&self.file, bytes.len() as u64);
+        let written = admitted.and_then(|()| self.file.write_all_at(bytes, offset));
         written.map_err(|err| ContentError::io("write", &self.path.0, err))
     }
 
@@ -184,7 +187,14 @@ impl Intake {
             let file = file.map_err(|err| ContentError::io("create", &path.0, err))?;
             let blob = layer.blob.clone();
             let bytes = layer.blob_bytes;
-            parts.push(Arc::new(Part { blob, bytes, file, path, whole: watch::Sender::new(0) }));
+            parts.push(Arc::new(Part {
+                blob,
+                bytes,
+                file,
+                path,
+                pace: Pace::default(),
+                whole: watch::Sender::new(0),
+            }));
         }
         Ok(parts)
     }

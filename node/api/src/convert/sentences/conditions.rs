@@ -46,6 +46,11 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "The disk of node NAME is no longer nearly full.",
     ),
     (
+        Kind::DiskFilled,
+        "Something was filling the disk of node NAME.",
+        "Nothing is reported to fill the disk of node NAME any more.",
+    ),
+    (
         Kind::MemoryLow,
         "Node NAME is running out of memory.",
         "Node NAME is no longer short of memory.",

@@ -4,8 +4,17 @@
 //! It never touches a volume, a plain container, or an image that no service has had. See
 //! docs/reference/disk.md.
 
+mod blame;
+mod guard;
+mod level;
+mod named;
+
+use guard::Guard;
+use level::Level;
+use named::NamedFillers;
 use shoal_agent::images::Spread;
-use shoal_model::node::DiskShortage;
+use shoal_engine::EngineHandle;
+use shoal_model::node::{DiskFiller, DiskShortage};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -27,6 +36,7 @@ pub(crate) struct DiskWatch {
     data_root: PathBuf,
     min_free_percent: u8,
     shortage: watch::Sender<Option<DiskShortage>>,
+    named: NamedFillers,
 }
 
 /// Bytes or inodes of one file system. Those reserved for root count as neither used nor free.
@@ -40,7 +50,12 @@ impl DiskWatch {
     /// Creates the watch, and measures the disk once.
     pub(crate) async fn new(data_root: &Path, min_free_percent: u8) -> Self {
         let shortage = watch::Sender::new(None);
-        let disk = Self { data_root: data_root.to_owned(), min_free_percent, shortage };
+        let disk = Self {
+            data_root: data_root.to_owned(),
+            min_free_percent,
+            shortage,
+            named: NamedFillers::default(),
+        };
         disk.look().await;
         disk
     }
@@ -50,8 +65,20 @@ impl DiskWatch {
         self.shortage.subscribe()
     }
 
+    /// Those that have filled the disk lately.
+    pub(crate) fn fillers(&self) -> Vec<DiskFiller> {
+        self.named.list()
+    }
+
     /// Runs until it is dropped.
-    pub(crate) async fn run(self, spread: Spread) {
+    pub(crate) async fn run(self, engine: EngineHandle, spread: Spread) {
+        if self.min_free_percent > 0 {
+            let guard = Guard::new(engine, spread.clone(), self.named.clone());
+            tokio::join!(guard.run(), self.keep_clean(&spread));
+        }
+    }
+
+    async fn keep_clean(&self, spread: &Spread) {
         let mut clean_at = Instant::now();
         loop {
             let is_short = self.look().await.is_some();
@@ -98,6 +125,13 @@ pub(crate) fn disk_shortage(
 ) -> Option<DiskShortage> {
     DIRECTORIES.iter().find_map(|name| {
         let disk = nix::sys::statvfs::statvfs(&data_root.join(name)).ok()?;
+        // On a very small disk, the room that is kept for data is more than the minimum.
+        let at_floor = Level::of(&disk).into_iter().find(|level| {
+            if was_short { !level.has_room_for_chores() } else { level.free < level.floor }
+        });
+        if let Some(level) = at_floor.filter(|_| min_free_percent > 0) {
+            return Some(level.kind);
+        }
         let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
         let used = bytes(disk.blocks().saturating_sub(disk.blocks_free()));
         let space = Usage { used, free: bytes(disk.blocks_available()) };

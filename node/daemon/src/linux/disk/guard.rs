@@ -1,0 +1,302 @@
+//! Keeps the last room of a disk for the data on it.
+//!
+//! A thread reads the disk, the more often the less is free. At an alarm the containers are
+//! measured, and those that fill the disk give way. The daemon's own bulk writes ask beforehand.
+
+use super::blame::{Share, Suspect, fillers, first_growth, may_stop};
+use super::level::{Alarm, LATELY, Level, PAUSE_MAX, Trend};
+use super::named::NamedFillers;
+use crate::linux::priority;
+use futures_util::future::join_all;
+use nix::sys::statvfs::{fstatvfs, statvfs};
+use shoal_agent::images::Spread;
+use shoal_engine::info::MountPointKind;
+use shoal_engine::{
+    ContainerInfo, ContainerStatus, DiskAmount, EngineHandle, FileUsage, Footprint, Frozen,
+    ListFilter,
+};
+use shoal_model::ContainerId;
+use shoal_model::error::chain;
+use shoal_model::node::{DiskRemedy, DiskShortage};
+use shoal_model::rank::Rank;
+use std::collections::BTreeMap;
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+/// The error of a container that had to give way.
+const REASON: &str =
+    "stopped because it was filling the disk of its node, whose last room is kept for data";
+/// A shim thaws its container after this long, whatever becomes of the daemon.
+const HOLD_MAX: Duration = Duration::from_secs(30);
+/// How long a container that is starting, or is inside of a long write, has to stand still.
+const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a writer waits for the removal of caches and old releases.
+const CLEANING_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The most bulk writes that wait for that at once.
+const WAITING_WRITES_MAX: usize = 256;
+
+/// The guard of the disk that has the containers.
+pub(super) struct Guard {
+    engine: EngineHandle,
+    spread: Spread,
+    named: NamedFillers,
+    path: PathBuf,
+}
+
+/// What the files and the log of each container took when room became short.
+type Baselines = BTreeMap<ContainerId, [u64; 2]>;
+
+struct Measured {
+    info: Arc<ContainerInfo>,
+    suspect: Suspect,
+    hold: Option<Frozen>,
+    /// See [`Footprint::is_whole`].
+    is_whole: bool,
+}
+
+impl Guard {
+    pub(super) fn new(engine: EngineHandle, spread: Spread, named: NamedFillers) -> Self {
+        let path = engine.options().data_root.join("containers");
+        Self { engine, spread, named, path }
+    }
+
+    /// Runs until it is dropped.
+    pub(super) async fn run(self) {
+        let (of_space, space) = watch::channel(None);
+        let (of_inodes, inodes) = watch::channel(None);
+        let path = self.path.clone();
+        let thread = std::thread::Builder::new().name("shoal-disk".to_owned());
+        if let Err(err) = thread.spawn(move || read_levels(&path, &[of_space, of_inodes])) {
+            tracing::error!(%err, "failed to start the thread that guards the disk");
+        }
+        tokio::join!(self.follow(space), self.follow(inodes), self.admit_writes());
+    }
+
+    async fn follow(&self, mut alarms: watch::Receiver<Option<Alarm>>) {
+        let (mut episode, mut baselines) = (0, Baselines::new());
+        while alarms.changed().await.is_ok() {
+            let Some(alarm) = *alarms.borrow_and_update() else { continue };
+            if std::mem::replace(&mut episode, alarm.episode) != alarm.episode {
+                baselines.clear();
+            }
+            let all = self.containers().await;
+            if self.is_below(alarm, 2) && self.has_data(&all) {
+                self.respond(alarm, all, &mut baselines).await;
+            }
+        }
+    }
+
+    async fn respond(&self, alarm: Alarm, all: Vec<Arc<ContainerInfo>>, baselines: &mut Baselines) {
+        let mut measuring = Vec::new();
+        for info in all {
+            let baseline = baselines.get(&info.id).copied();
+            if info.state.status != ContainerStatus::Exited || info.config.owner.task().is_some() {
+                measuring.push(self.measure(info, alarm, baseline));
+            }
+        }
+        let (ended, mut running): (Vec<_>, Vec<_>) = join_all(measuring)
+            .await
+            .into_iter()
+            .partition(|it| it.info.state.status == ContainerStatus::Exited);
+        for task in &ended {
+            self.clear_ended(task, alarm).await;
+        }
+        let suspects: Vec<_> = running.iter().map(|it| it.suspect).collect();
+        let level = self.level(alarm);
+        let mut found = fillers(&suspects, level);
+        tracing::debug!(?alarm, ?level, ?suspects, ?found, "the disk is running out");
+        let stops = found.iter().any(|at| suspects[*at].remedy() == DiskRemedy::Stopped);
+        // What can be made again goes before anything is stopped, if the data can wait that long.
+        if stops && level.free >= level.floor / 2 {
+            for one in &mut running {
+                if one.hold.is_none() && one.suspect.is_growing(level) {
+                    one.hold = self.hold(&one.info).await;
+                }
+            }
+            self.make_room().await;
+            found = fillers(&suspects, self.level(alarm));
+            found.retain(|_| self.is_below(alarm, 2));
+        }
+        // Growth that has been answered for must not hide the next filler.
+        let start = |share: Share| share.held - if found.is_empty() { share.growth } else { 0 };
+        *baselines = running
+            .iter()
+            .filter(|it| it.is_whole)
+            .map(|it| (it.info.id, [it.suspect.files, it.suspect.log].map(start)))
+            .collect();
+        for at in found {
+            if self.is_below(alarm, 2) {
+                self.apply(&running[at].info, suspects[at].remedy()).await;
+            }
+        }
+    }
+
+    /// A fast writer would fill the disk while it is measured, so it stands still. One that turns
+    /// out not to grow goes on at once.
+    async fn measure(
+        &self,
+        info: Arc<ContainerInfo>,
+        alarm: Alarm,
+        baseline: Option<[u64; 2]>,
+    ) -> Measured {
+        let hold = if alarm.is_fast { self.hold(&info).await } else { None };
+        let (own, root) = (Arc::clone(&info), self.engine.options().data_root.clone());
+        let measuring = shoal_spawn::spawn_blocking(move || {
+            Footprint::of(&own, &root, LATELY, alarm.time_to_count())
+        });
+        let Footprint { files, log, is_whole } = measuring.await.unwrap_or_default();
+        // The difference between two parts of a tree is no growth.
+        let baseline = baseline.filter(|_| is_whole);
+        let lost = alarm.peak.saturating_sub(self.level(alarm).free);
+        let amount = |of: DiskAmount| match alarm.level.kind {
+            DiskShortage::Space => of.bytes,
+            DiskShortage::Inodes => of.inodes,
+        };
+        let share = |usage: FileUsage, before: Option<u64>| {
+            let held = amount(usage.all);
+            let first = first_growth(amount(usage.fresh), lost);
+            Share { held, growth: before.map_or(first, |before| held.saturating_sub(before)) }
+        };
+        let suspect = Suspect {
+            rank: info.rank(),
+            files: share(files, baseline.map(|[files, _]| files)),
+            log: share(log, baseline.map(|[_, log]| log)),
+        };
+        Measured { hold: hold.filter(|_| suspect.is_growing(alarm.level)), info, suspect, is_whole }
+    }
+
+    async fn hold(&self, info: &ContainerInfo) -> Option<Frozen> {
+        if !may_stop(info.rank()) {
+            return None;
+        }
+        timeout(HOLD_WAIT_MAX, self.engine.hold_up(info.id, HOLD_MAX)).await.ok()?
+    }
+
+    /// The container of a task never runs again, and may have ended because it filled the disk.
+    async fn clear_ended(&self, task: &Measured, alarm: Alarm) {
+        let (Suspect { rank, files, log }, floor) = (task.suspect, alarm.level.floor);
+        let floors = if alarm.is_fast { 2 } else { 1 };
+        if may_stop(rank) && files.held >= floor / 8 && self.is_below(alarm, floors) {
+            self.apply(&task.info, DiskRemedy::FilesRemoved).await;
+        }
+        if log.held >= floor / 4 && self.is_below(alarm, 1) {
+            self.apply(&task.info, DiskRemedy::LogEmptied).await;
+        }
+    }
+
+    async fn apply(&self, info: &Arc<ContainerInfo>, remedy: DiskRemedy) {
+        let failure = match remedy {
+            DiskRemedy::OnlyNamed => None,
+            DiskRemedy::LogEmptied => {
+                let own = Arc::clone(info);
+                shoal_spawn::blocking(move || shoal_engine::empty_log(&own))
+                    .await
+                    .err()
+                    .map(|err| chain(&err))
+            }
+            DiskRemedy::Stopped | DiskRemedy::FilesRemoved => {
+                self.engine.evict(info.id, REASON).await.err().map(|err| chain(&err))
+            }
+        };
+        match failure {
+            Some(err) => tracing::warn!(container = info.name, err, "failed to free the disk"),
+            None => self.named.note(info, remedy),
+        }
+    }
+
+    /// Answers the bulk writes that have come to the floor.
+    async fn admit_writes(&self) {
+        let (ask, mut waiting) = mpsc::channel(WAITING_WRITES_MAX);
+        let path = self.path.clone();
+        shoal_tree::disk::check_room_with(Box::new(move |file: BorrowedFd<'_>| {
+            may_write(file, &path, &ask)
+        }));
+        let has_room =
+            || Level::read(&self.path).into_iter().flatten().all(Level::has_room_for_chores);
+        while let Some(answer) = waiting.recv().await {
+            let all = self.containers().await;
+            let has_data = self.has_data(&all);
+            if has_data && !has_room() {
+                self.make_room().await;
+            }
+            if answer.try_send(!has_data || has_room()).is_err() {
+                tracing::debug!("a write has not waited for room");
+            }
+        }
+    }
+
+    async fn make_room(&self) {
+        let spread = self.spread.clone();
+        let cleaning = shoal_spawn::spawn(async move { spread.make_room().await });
+        if timeout(CLEANING_WAIT_MAX, cleaning).await.is_err() {
+            tracing::debug!("the clean-up of the disk goes on in the background");
+        }
+    }
+
+    async fn containers(&self) -> Vec<Arc<ContainerInfo>> {
+        self.engine
+            .list_shared(ListFilter { all: true, ..ListFilter::default() })
+            .await
+            .unwrap_or_default()
+    }
+
+    /// A bind of a task counts wherever it is, because a look at it could hang on a dead server.
+    fn has_data(&self, all: &[Arc<ContainerInfo>]) -> bool {
+        let size = |path: &Path| statvfs(path).ok().map(|disk| disk.blocks());
+        let has_volumes =
+            size(&self.engine.options().data_root.join("volumes")) == size(&self.path);
+        all.iter().filter(|info| !may_stop(info.rank())).any(|info| {
+            info.mounts.iter().filter(|mount| mount.writable).any(|mount| match mount.kind {
+                MountPointKind::Volume => has_volumes && mount.plugin.is_none(),
+                MountPointKind::Bind => info.rank() == Some(Rank::WithData),
+                MountPointKind::Tmpfs | MountPointKind::Image => false,
+            })
+        })
+    }
+
+    /// The present level of what the alarm is about.
+    fn level(&self, alarm: Alarm) -> Level {
+        let mut levels = Level::read(&self.path).into_iter().flatten();
+        levels.find(|level| level.kind == alarm.level.kind).unwrap_or(alarm.level)
+    }
+
+    fn is_below(&self, alarm: Alarm, floors: u64) -> bool {
+        self.level(alarm).free < floors * alarm.level.floor
+    }
+}
+
+/// Sends the alarms about space and about inodes, until nobody listens.
+fn read_levels(path: &Path, alarms: &[watch::Sender<Option<Alarm>>; 2]) {
+    if let Err(err) = priority::set(shoal_raft::Priority::Realtime) {
+        tracing::debug!(%err, "the disk is guarded at the normal priority");
+    }
+    let (start, mut trends) = (Instant::now(), [Trend::default(), Trend::default()]);
+    while !alarms.iter().all(watch::Sender::is_closed) {
+        let mut pause = PAUSE_MAX;
+        let levels = Level::read(path).into_iter().flatten();
+        for ((level, trend), sender) in levels.zip(&mut trends).zip(alarms) {
+            if let Some(alarm) = trend.take(level, start.elapsed()) {
+                sender.send_replace(Some(alarm));
+            }
+            pause = pause.min(level.pause());
+        }
+        std::thread::sleep(pause);
+    }
+}
+
+/// Whether a bulk write to `file` may go on. Blocks while room is made on the disk of `guarded`.
+fn may_write(file: BorrowedFd<'_>, guarded: &Path, ask: &mpsc::Sender<SyncSender<bool>>) -> bool {
+    let Ok(disk) = fstatvfs(file) else { return true };
+    // An overlay has a device number of its own, but reports the size of the disk below it.
+    let is_guarded = || statvfs(guarded).is_ok_and(|own| own.blocks() == disk.blocks());
+    if Level::of(&disk).into_iter().all(Level::has_room_for_chores) || !is_guarded() {
+        return true;
+    }
+    let (answer, answered) = sync_channel(1);
+    ask.try_send(answer).is_ok() && answered.recv_timeout(2 * CLEANING_WAIT_MAX) == Ok(true)
+}

@@ -1,0 +1,152 @@
+//! How full a disk is, and when that is an alarm. Only [`Level::read`] is not pure.
+
+use nix::sys::statvfs::{Statvfs, statvfs};
+use shoal_model::node::DiskShortage;
+use std::collections::VecDeque;
+use std::path::Path;
+use std::time::Duration;
+
+/// How far back an alarm looks for what has taken the room.
+pub(super) const LATELY: Duration = Duration::from_secs(10);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// An alarm is repeated after this long, even if the disk has not become fuller.
+const REPEAT_PERIOD: Duration = Duration::from_secs(60);
+/// A disk that will be full within this time is filling fast.
+const FAST: Duration = Duration::from_secs(2);
+
+/// The bytes or the inodes of a file system, as a process without privileges has them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Level {
+    pub(super) kind: DiskShortage,
+    pub(super) free: u64,
+    /// This much is kept for data. It is zero for the inodes of btrfs, which has no fixed number.
+    pub(super) floor: u64,
+}
+
+impl Level {
+    pub(super) fn read(path: &Path) -> Option<[Self; 2]> {
+        statvfs(path).ok().map(|disk| Self::of(&disk))
+    }
+
+    pub(super) fn of(disk: &Statvfs) -> [Self; 2] {
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+        let floor =
+            |total: u64, small: u64, large: u64| (total / 40).clamp(small, large).min(total / 10);
+        [
+            Self {
+                kind: DiskShortage::Space,
+                free: bytes(disk.blocks_available()),
+                floor: floor(bytes(disk.blocks()), 128 << 20, 1 << 30),
+            },
+            Self {
+                kind: DiskShortage::Inodes,
+                free: disk.files_available(),
+                floor: floor(disk.files(), 5_000, 50_000),
+            },
+        ]
+    }
+
+    /// The daemon's own writes give way a little before any task has to.
+    pub(super) const fn has_room_for_chores(self) -> bool {
+        self.free >= self.floor + self.floor / 8
+    }
+
+    /// The time in which even the fastest writer can't get to the floor.
+    pub(super) fn pause(self) -> Duration {
+        let most_per_ms = match self.kind {
+            _ if self.floor == 0 => return PAUSE_MAX,
+            DiskShortage::Space => 2 << 20,
+            DiskShortage::Inodes => 100,
+        };
+        Duration::from_millis(self.free.saturating_sub(self.floor) / most_per_ms)
+            .clamp(PAUSE_MIN, PAUSE_MAX)
+    }
+}
+
+/// The disk is below its floor, or is about to be.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Alarm {
+    pub(super) level: Level,
+    /// The most that was free within [`LATELY`].
+    pub(super) peak: u64,
+    pub(super) is_fast: bool,
+    /// Changes whenever the disk has had room in between.
+    pub(super) episode: u64,
+}
+
+impl Alarm {
+    /// How long files may be counted: a quarter of the time in which the disk will be full.
+    pub(super) fn time_to_count(self) -> Duration {
+        let lost = self.peak.saturating_sub(self.level.free).max(1);
+        let until_full =
+            Duration::from_secs(self.level.free.saturating_mul(LATELY.as_secs()) / lost);
+        if self.is_fast { FAST } else { (until_full / 4).clamp(FAST, REPEAT_PERIOD) }
+    }
+}
+
+/// Turns the readings of one kind into alarms.
+#[derive(Default)]
+pub(super) struct Trend {
+    /// The time and the free amount of each reading within [`LATELY`], oldest first.
+    readings: VecDeque<(Duration, u64)>,
+    /// The time of the last alarm, and the most that was free since.
+    last: Option<(Duration, u64)>,
+    episode: u64,
+}
+
+impl Trend {
+    pub(super) fn take(&mut self, level: Level, now: Duration) -> Option<Alarm> {
+        let Level { free, floor, .. } = level;
+        while self.readings.front().is_some_and(|(at, _)| *at + LATELY < now) {
+            self.readings.pop_front();
+        }
+        self.readings.push_back((now, free));
+        if free >= 2 * floor {
+            self.episode += u64::from(self.last.take().is_some());
+            return None;
+        }
+        if let Some((at, most)) = &mut self.last {
+            *most = free.max(*most);
+            let has_fallen = *most - free >= floor / 8 || (free == 0 && *most > 0);
+            if !has_fallen && now < *at + REPEAT_PERIOD {
+                return None;
+            }
+        }
+        let is_fast = self.readings.iter().any(|(at, then)| {
+            let lost = then.saturating_sub(free);
+            lost >= floor / 8
+                && u128::from(lost) * FAST.as_millis()
+                    >= u128::from(free) * now.saturating_sub(*at).as_millis()
+        });
+        if free >= floor && !is_fast {
+            return None;
+        }
+        self.last = Some((now, free));
+        let peak = self.readings.iter().map(|(_, then)| *then).fold(free, u64::max);
+        Some(Alarm { level, peak, is_fast, episode: self.episode })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fast_fall_is_an_alarm_earlier_and_each_further_step_is_another() {
+        let free = [400, 159, 150, 149, 79, 75, 69, 5, 0, 0];
+        assert_eq!(alarms(&free, 10), [159, 149, 79, 69, 5, 0]);
+        assert_eq!(alarms(&free, 20_000), [79, 69, 5, 0]);
+        assert_eq!(alarms(&[70, 70, 70, 70], 20_000), [70, 70]);
+    }
+
+    /// The readings that are alarms on a disk whose floor is 80.
+    fn alarms(readings: &[u64], period_ms: u64) -> Vec<u64> {
+        let mut trend = Trend::default();
+        let alarms = (0..).zip(readings).filter_map(|(number, free): (u64, &u64)| {
+            let level = Level { kind: DiskShortage::Space, free: *free, floor: 80 };
+            trend.take(level, Duration::from_millis(number * period_ms))
+        });
+        alarms.map(|alarm| alarm.level.free).collect()
+    }
+}

@@ -1,0 +1,43 @@
+//! Remembers who has filled the disk, for the conditions of the node.
+
+use parking_lot::Mutex;
+use shoal_engine::ContainerInfo;
+use shoal_model::event::SERVICE_NAME_LABEL;
+use shoal_model::node::{DiskFiller, DiskRemedy};
+use shoal_model::rank::Rank;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long a filler is named after the last time.
+const NAMED_FOR: Duration = Duration::from_hours(1);
+
+/// The latest fillers, each with its last time. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct NamedFillers(Arc<Mutex<BTreeMap<DiskFiller, Instant>>>);
+
+impl NamedFillers {
+    pub(super) fn note(&self, info: &ContainerInfo, remedy: DiskRemedy) {
+        let service = info.config.owner.task().and(info.config.labels.get(SERVICE_NAME_LABEL));
+        let name = service.unwrap_or(&info.name).clone();
+        let filler = DiskFiller { name, is_service: service.is_some(), remedy };
+        let mut all = self.0.lock();
+        if !all.contains_key(&filler) {
+            tracing::warn!(container = info.name, ?remedy, "a container was filling the disk");
+        }
+        // A build or a rehearsal reports its own failure, and does not come back.
+        if info.rank() != Some(Rank::Chore) {
+            all.insert(filler, Instant::now());
+        }
+        if all.len() > DiskFiller::NAMED_MAX {
+            let oldest = all.values().min().copied();
+            all.retain(|_, at| Some(*at) != oldest);
+        }
+    }
+
+    pub(super) fn list(&self) -> Vec<DiskFiller> {
+        let mut all = self.0.lock();
+        all.retain(|_, at| at.elapsed() < NAMED_FOR);
+        all.keys().cloned().collect()
+    }
+}

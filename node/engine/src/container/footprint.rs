@@ -1,0 +1,160 @@
+//! What a container has on the disk outside of its volumes. Everything here blocks.
+
+use crate::container::record::ContainerDir;
+use crate::host::processes;
+use crate::info::{ContainerInfo, MountPointKind};
+use nix::sys::statvfs::statvfs;
+use shoal_runtime::Bundle;
+use std::collections::BTreeSet;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// How long the files of a layer are truncated before their removal begins.
+const TRUNCATION_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// An amount of a file system.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DiskAmount {
+    pub bytes: u64,
+    pub inodes: u64,
+}
+
+/// What some files take.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FileUsage {
+    pub all: DiskAmount,
+    /// The files that have changed lately.
+    pub fresh: DiskAmount,
+}
+
+/// The disk that one container takes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Footprint {
+    /// Its writable layer, the deleted files that it has open, and the mounts of a build.
+    pub files: FileUsage,
+    pub log: FileUsage,
+    /// False if the time ran out before all files were counted.
+    pub is_whole: bool,
+}
+
+impl Footprint {
+    /// A file is fresh if it has changed within `lately`. The count ends after `time_max`.
+    pub fn of(
+        info: &ContainerInfo,
+        data_root: &Path,
+        lately: Duration,
+        time_max: Duration,
+    ) -> Self {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since = now.saturating_sub(lately).as_secs().cast_signed();
+        let mut found = Self::default();
+        let mut seen = BTreeSet::new();
+        let mut count = |usage: &mut FileUsage, file: &Metadata| {
+            if file.nlink() == 1 || seen.insert((file.dev(), file.ino())) {
+                let fresh = (file.ctime() >= since).then_some(&mut usage.fresh);
+                for amount in fresh.into_iter().chain([&mut usage.all]) {
+                    amount.bytes = amount.bytes.saturating_add(file.blocks().saturating_mul(512));
+                    amount.inodes += 1;
+                }
+            }
+        };
+        let binds = info.mounts.iter().filter(|it| it.kind == MountPointKind::Bind && it.writable);
+        let sources = binds.map(|mount| PathBuf::from(&mount.source));
+        let of_build = sources.filter(|source| source.starts_with(data_root.join("build")));
+        let roots = of_build.chain([info.upper_dir.clone()]).collect();
+        let is_whole = walk(roots, time_max, &mut |_, file| count(&mut found.files, file));
+        for file in deleted_files(info).unwrap_or_default() {
+            count(&mut found.files, &file);
+        }
+        for file in log_files(info).iter().filter_map(|path| path.metadata().ok()) {
+            count(&mut found.log, &file);
+        }
+        Self { is_whole, ..found }
+    }
+}
+
+/// Empties the log of a container, which may go on writing to it.
+///
+/// # Errors
+/// A file can't be changed.
+pub fn empty_log(info: &ContainerInfo) -> io::Result<()> {
+    for path in log_files(info) {
+        let is_current = Some(&path) == info.log_path.as_ref();
+        match if is_current { truncate(&path) } else { fs::remove_file(&path) } {
+            // It has just been rotated.
+            Err(err) if err.kind() == io::ErrorKind::NotFound => {}
+            done => done?,
+        }
+    }
+    Ok(())
+}
+
+/// Empties the writable layer of a container that has no process any more.
+pub(super) fn empty_layer(upper: &Path) -> io::Result<()> {
+    // The kernel may not have unmounted the layer yet. Until then a removed file keeps its room.
+    walk(vec![upper.to_owned()], TRUNCATION_TIME_MAX, &mut |path, file| {
+        if file.is_file()
+            && file.blocks() > 0
+            && let Err(err) = truncate(path)
+        {
+            tracing::debug!(%err, "a file keeps its room until it is unmounted");
+        }
+    });
+    entries(upper).try_for_each(|path| shoal_tree::remove_tree(&path))
+}
+
+fn truncate(path: &Path) -> io::Result<()> {
+    fs::OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(path)?.set_len(0)
+}
+
+/// Returns whether it has seen everything within `time_max`.
+fn walk(
+    mut directories: Vec<PathBuf>,
+    time_max: Duration,
+    visit: &mut dyn FnMut(&Path, &Metadata),
+) -> bool {
+    let end = Instant::now() + time_max;
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            if Instant::now() >= end {
+                return false;
+            }
+            let (path, Ok(file)) = (entry.path(), entry.metadata()) else { continue };
+            visit(&path, &file);
+            directories.extend(file.is_dir().then_some(path));
+        }
+    }
+    true
+}
+
+/// The open files without a name that are on the disk of the container's layer.
+fn deleted_files(info: &ContainerInfo) -> Option<Vec<Metadata>> {
+    let dir = ContainerDir::at(info.upper_dir.parent()?.to_owned());
+    let cgroups = Bundle::new(dir.bundle()).read_cgroups().ok()?;
+    // An overlay has a device number of its own, but reports the size of the disk below it.
+    let size = |path: &Path| statvfs(path).ok().map(|disk| disk.blocks());
+    let own = size(&info.upper_dir);
+    let is_deleted = |link: &PathBuf| {
+        fs::read_link(link)
+            .is_ok_and(|to| to.as_os_str().as_encoded_bytes().ends_with(b" (deleted)"))
+    };
+    let all = processes::list(cgroups.first()?, false).into_iter();
+    let links = all.flat_map(|process| entries(Path::new(&format!("/proc/{}/fd", process.pid))));
+    let here = links.filter(is_deleted).filter(|link| size(link) == own);
+    Some(here.filter_map(|link| link.metadata().ok()).filter(|file| file.nlink() == 0).collect())
+}
+
+/// The log and its rotated files, whose names begin with its own.
+fn log_files(info: &ContainerInfo) -> Vec<PathBuf> {
+    let Some(log) = &info.log_path else { return Vec::new() };
+    let start = log.as_os_str().as_encoded_bytes();
+    let beside = log.parent().into_iter().flat_map(entries);
+    beside.filter(|path| path.as_os_str().as_encoded_bytes().starts_with(start)).collect()
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
