@@ -13,7 +13,8 @@
 //! * [`Machine`] is everything that the lifecycle needs from its machine. `linux` implements it
 //!   with QUIC, the engine and the overlay, and the simulation has an implementation of its own.
 //! * `linux/events.rs` passes the events of the manager to the node's history.
-//! * `linux/disk.rs` watches for a nearly full disk. It removes only what can be made again.
+//! * `linux/disk` keeps the last room of the disk for data, and never touches a volume.
+//!   `reserve.rs` sets room aside for the start of the node.
 //! * `audit` says whether this manager records requests, and sends its audit log to receivers.
 //! * `heap` returns freed buffers to the kernel.
 //! * `config` describes the flags and `daemon.json` in one table. See docs/reference/daemon.md.
@@ -49,6 +50,7 @@ mod ops;
 mod options;
 mod preflight;
 mod process;
+mod reserve;
 mod roots;
 mod service;
 mod status;

@@ -222,6 +222,7 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, DaemonError> {
 
 /// A `closing` engine starts no container.
 async fn start_engine(options: &DaemonOptions, closing: bool) -> Result<EngineHandle, DaemonError> {
+    crate::reserve::Reserve::of(&options.engine.data_root).release_for_start();
     // An unreadable record is reported when the node returns to its cluster.
     let overlay_expected = matches!(NodeRecord::load(&options.engine.data_root), Ok(Some(_)));
     let engine = EngineOptions { overlay_expected, closing, ..options.engine.clone() };

@@ -87,6 +87,7 @@ RULES = {
     "removed-logs": (PLAIN, "history/logs/[^/]+/[^/]+"),
     "audit": (PLAIN, r"audit/([a-z]+/[0-9]+|open)\.jsonl"),
     "audit-cursor": (STATE, f"audit/sent-{ID}"),
+    "reserve": (OTHER, "reserve/"),
     "access-log": (PLAIN, r"access\.log"),
     "docker-root": (STATE, "docker-root"),
     "from-docker": (STATE, r"from-docker/[^/]+\.json"),

@@ -143,6 +143,7 @@ pub(super) async fn start_manager(
     advertise: SocketAddr,
     start: Start,
 ) -> Result<(), ManagerError> {
+    let _room = crate::reserve::Reserve::of(&node.options.data_root).lend_to_manager();
     let manager = Manager::start(ManagerOptions {
         data_dir: node.files.raft_folder(),
         key: node.files.raft_key().map_err(ManagerError::Key)?,

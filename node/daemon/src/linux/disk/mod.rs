@@ -9,6 +9,7 @@ mod guard;
 mod level;
 mod named;
 
+use crate::reserve::Reserve;
 use guard::Guard;
 use level::Level;
 use named::NamedFillers;
@@ -21,8 +22,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
-/// Time between two clean-ups while a shortage lasts.
+/// The time between two clean-ups grows to this while a shortage lasts. The first ones may find no
+/// leader, as after a reboot.
 const CLEAN_PERIOD: Duration = Duration::from_secs(60);
+/// Time between two looks at the reserve.
+const RESERVE_PERIOD: Duration = Duration::from_secs(30);
 /// A disk with this much free space never counts as nearly full, however small a share of it that
 /// is.
 const ENOUGH_BYTES: u64 = 10 << 30;
@@ -74,12 +78,25 @@ impl DiskWatch {
     pub(crate) async fn run(self, engine: EngineHandle, spread: Spread) {
         if self.min_free_percent > 0 {
             let guard = Guard::new(engine, spread.clone(), self.named.clone());
-            tokio::join!(guard.run(), self.keep_clean(&spread));
+            tokio::join!(guard.run(), self.keep_clean(&spread), self.keep_reserve());
+        }
+    }
+
+    async fn keep_reserve(&self) {
+        loop {
+            let (reserve, root) = (Reserve::of(&self.data_root), self.data_root.clone());
+            let has_room =
+                move || Level::read(&root).into_iter().flatten().all(|it| it.free >= 2 * it.floor);
+            if shoal_spawn::spawn_blocking(move || reserve.fill(has_room)).await.is_err() {
+                return;
+            }
+            shoal_spawn::beat::pause(RESERVE_PERIOD).await;
         }
     }
 
     async fn keep_clean(&self, spread: &Spread) {
         let mut clean_at = Instant::now();
+        let mut backoff = shoal_backoff::Backoff::new(WATCH_PERIOD, CLEAN_PERIOD);
         loop {
             let is_short = self.look().await.is_some();
             let is_small = || {
@@ -88,10 +105,11 @@ impl DiskWatch {
             };
             let needs_room = is_short || (spread.is_pressed() && is_small());
             if !needs_room {
+                backoff.reset();
                 clean_at = Instant::now();
             } else if Instant::now() >= clean_at {
                 spread.make_room().await;
-                clean_at = Instant::now() + CLEAN_PERIOD;
+                clean_at = Instant::now() + backoff.next_pause();
             }
             shoal_spawn::beat::pause(WATCH_PERIOD).await;
         }
