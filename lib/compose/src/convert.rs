@@ -13,8 +13,8 @@ use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
 use crate::{
-    build, container, deploy, extensions, host_paths, lifecycle, networks, placement,
-    project_paths, read, routes, together,
+    build, container, deploy, extensions, host_paths, keys, label_keys, lifecycle, networks,
+    placement, project_paths, read, routes, targets, together,
 };
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
@@ -84,6 +84,8 @@ fn stack(
         wire::Dialect::Compose => Dialect::Compose,
     };
     top.take(extensions::PATHS);
+    // The client has chosen its target by now, so they are only checked.
+    targets::read(top.take(keys::TARGETS).filter(|node| !node.is_standalone()));
     let written = top.entries("services");
     if let Some((_, node)) = written.get(SERVICES_MAX) {
         return Err(node.error(format!("a stack has at most {SERVICES_MAX} services")));
@@ -221,10 +223,7 @@ impl Context<'_> {
         if self.dialect == Dialect::Compose {
             lifecycle::add(&mut spec, node);
         }
-        if let Err(err) = spec.labels_to_settings() {
-            let label = node.get("deploy").and_then(|it| it.get("labels")?.get(&err.label));
-            label.unwrap_or(node).refuse(err.reason);
-        }
+        add_labelled_settings(&mut spec, &mut fields, node);
         self.add_routes(&mut spec.shoal.routes, &mut fields);
         self.add_secret_variables(&mut spec, &mut fields);
         self.add_volume_policies(&mut spec);
@@ -409,6 +408,16 @@ impl Context<'_> {
         let wrong =
             || declared.node.error(format!("it has {bytes} bytes: a {kind} has 1 to {most}"));
         (1..=most).contains(&bytes).then_some(data).ok_or_else(wrong)
+    }
+}
+
+/// Gives `spec` the settings of its labels, and of the keys that mean the same as labels.
+fn add_labelled_settings(spec: &mut ServiceSpec, fields: &mut Fields<'_>, service: &Node) {
+    let spec_with = |labels| ServiceSpec { labels, ..ServiceSpec::default() };
+    label_keys::add(&mut spec.labels, fields, keys::SERVICE_LABELS, spec_with);
+    if let Err(err) = spec.labels_to_settings() {
+        let label = service.get("deploy").and_then(|it| it.get("labels")?.get(&err.label));
+        label.unwrap_or(service).refuse(err.reason);
     }
 }
 

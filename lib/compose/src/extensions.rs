@@ -4,6 +4,7 @@
 //! A key gets a warning if it is one of Shoal's in the wrong place, a misspelling of one, or a
 //! guess at one. All others are the user's own.
 
+use crate::keys::{self, Key};
 use crate::node::Node;
 
 /// The keys of Shoal's at the top of a file.
@@ -11,26 +12,12 @@ pub(crate) const DIALECT: &str = "x-dialect";
 pub(crate) const PATHS: &str = "x-paths";
 
 /// The keys that begin with `x-` and are Shoal's, by the kind of object that has them.
-const EXTENSIONS: [(&str, &[&str]); 2] = [
-    (
-        "service",
-        &[
-            "x-apart",
-            "x-autoscale",
-            "x-drain-timeout",
-            "x-follow-image",
-            "x-judge",
-            "x-near",
-            "x-promote-after",
-            "x-rebalance",
-            "x-rebalance-after",
-            "x-routes",
-            "x-schedule",
-            "x-secret-env",
-            "x-together",
-        ],
-    ),
-    ("volume", &["x-backup", "x-copies", "x-one-writer", "x-snapshots", "x-shared"]),
+const EXTENSIONS: [(&str, &[Key]); 5] = [
+    ("service", keys::SERVICE),
+    ("service", keys::DEPLOY),
+    ("service", keys::SERVICE_LABELS),
+    ("volume", keys::VOLUME),
+    ("secret or a config", keys::SECRET),
 ];
 
 /// Words that show what a key was meant for, each row with the way to say it. The first row with
@@ -74,7 +61,7 @@ const GUESSES: [(&str, &str); 19] = [
     ),
     (
         "health healthcheck ready readiness liveness probe",
-        "use `healthcheck`, or `shoal.readiness` and `shoal.liveness` under `deploy.labels`",
+        "use `healthcheck`, or `x-readiness` and `x-liveness` under a service",
     ),
     (
         "canary promote",
@@ -82,11 +69,11 @@ const GUESSES: [(&str, &str); 19] = [
     ),
     (
         "update rollback rollout strategy deadline",
-        "use `deploy.update_config`, or `shoal.update-deadline` under `deploy.labels`",
+        "use `deploy.update_config`, or `x-update-deadline` under a service",
     ),
     (
         "partition metadata limit",
-        "use `deploy.resources`, or a label that begins with `shoal.` under `deploy.labels`",
+        "use `deploy.resources`, or `x-on-partition`, `x-down-limit` or `x-cloud-metadata`",
     ),
     ("secret", "a secret becomes a variable with `x-secret-env`, under a service"),
     ("drain", "open requests get their time from `x-drain-timeout`, under a service"),
@@ -105,7 +92,8 @@ const OPEN_MAPPINGS: [&[&str]; 5] = [
 
 /// Whether the key begins with `x-` and is none of Shoal's.
 pub(crate) fn is_users_own(key: &str) -> bool {
-    key.starts_with("x-") && !EXTENSIONS.iter().any(|(_, keys)| keys.contains(&key))
+    key.starts_with("x-")
+        && !EXTENSIONS.iter().any(|(_, keys)| keys.iter().any(|own| own.name == key))
 }
 
 /// Warns of a key that nobody has read, if it was probably meant for Shoal. `known` has the keys of
@@ -142,11 +130,11 @@ pub(crate) fn check_open_mappings(service: &Node) {
 
 /// Where the key belongs, if it is one of Shoal's or nearly so.
 fn misplaced(key: &str) -> Option<String> {
-    if let Some(own) = [DIALECT, PATHS].into_iter().find(|own| is_close(key, own)) {
+    if let Some(own) = keys::TOP.iter().map(|own| own.name).find(|own| is_close(key, own)) {
         return Some(format!("write `{own}` at the top level of the file"));
     }
     let mut all =
-        EXTENSIONS.iter().flat_map(|(owner, keys)| keys.iter().map(move |own| (*owner, *own)));
+        EXTENSIONS.iter().flat_map(|(owner, keys)| keys.iter().map(move |own| (*owner, own.name)));
     let (owner, own) = all.find(|(_, own)| is_close(key, own))?;
     let what = if own == key { "it".to_owned() } else { format!("`{own}`") };
     Some(format!("write {what} directly under a {owner}"))

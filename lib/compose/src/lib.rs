@@ -9,7 +9,7 @@
 //! so that files which Docker runs also run here. It is an error only if the service would have
 //! less protection or different data without that key. One run reports all errors. A key that
 //! begins with `x-` is the user's own, unless `extensions` finds that it was probably meant for
-//! Shoal.
+//! Shoal. `keys` lists Shoal's own, and [`schema()`] describes them to editors.
 
 #![forbid(unsafe_code)]
 
@@ -24,6 +24,8 @@ mod extensions;
 mod fields;
 mod host_paths;
 mod indent;
+mod keys;
+mod label_keys;
 mod layout;
 mod lifecycle;
 mod load;
@@ -39,11 +41,13 @@ mod read;
 mod report;
 mod routes;
 mod schedule;
+mod schema;
 mod secret_data;
 mod short;
 mod stack;
 mod standalone;
 mod stored;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod together;
@@ -53,14 +57,16 @@ mod yaml;
 
 pub use convert::convert;
 pub use error::Error;
-pub use load::{Input, PROJECT_NAME, Project, load, variables};
+pub use load::{Heading, Input, PROJECT_NAME, Project, heading, load, variables};
 pub use node::FILE_BYTES_MAX;
 pub use path_names::PathSource;
 pub use project_paths::{BoundPath, PathKind};
+pub use schema::schema;
 pub use stack::{
     Build, Condition, Dependency, LABEL_IMAGE, LABEL_STACK, Network, Pull, Secret, Service, Stack,
 };
 pub use standalone::standalone;
+pub use targets::Target;
 pub use together::spreads_itself;
 
 use shoal_wire::v1::stack::StackBasis;

@@ -14,7 +14,7 @@ pub(crate) fn add(spec: &mut ServiceSpec, service: &Node) {
     let exposed = service.get("expose").map(Node::children).unwrap_or_default();
     spec.shoal.expose = exposed.into_iter().filter_map(exposed_ports).collect();
     spec.shoal.may_be_job = spec.task_template.restart_policy.is_none()
-        && ["deploy", "scale", "x-routes", "x-autoscale"]
+        && ["deploy", "scale", "x-routes", "x-autoscale", "x-readiness", "x-liveness"]
             .iter()
             .all(|key| service.get(key).is_none_or(Node::is_null));
 }

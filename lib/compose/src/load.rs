@@ -2,9 +2,11 @@
 
 use crate::error::{Error, Result};
 use crate::fields::{Fields, each};
+use crate::keys::TARGETS;
 use crate::node::{Body, Entries, Files, Node, SourceFile, Variables, joined, unreadable};
 use crate::path_names::PathSource;
 use crate::report::{Report, suggestion};
+use crate::targets::{self, Target};
 use crate::variables::Interpolation;
 use crate::{merge, read, short, yaml};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +61,9 @@ impl Project<'_> {
         let secrets = self.root.get("secrets").and_then(|section| section.entries().ok());
         let secrets = secrets.unwrap_or_default().into_iter();
         let paths = secrets.filter_map(|(_, secret)| secret.get("file")?.path().ok());
-        paths.chain(self.env_paths.iter().cloned()).collect()
+        let targets = self.root.get(TARGETS).map(Node::children).unwrap_or_default();
+        let of_targets = targets.into_iter().filter_map(|it| it.get("env_file")?.path().ok());
+        paths.chain(of_targets).chain(self.env_paths.iter().cloned()).collect()
     }
 
     /// The warnings so far, each beginning with `FILE:LINE`. The conversion adds its own.
@@ -71,16 +75,46 @@ impl Project<'_> {
     /// or else the name of their folder. The last two are written in lower case, and lose what a
     /// name can't have. It may be empty.
     pub fn name(&self) -> String {
-        let source = &self.root.source;
-        if let Some(name) = source.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()) {
-            return name.clone();
-        }
-        let written = self.root.text_at("name").filter(|name| !name.is_empty());
-        let folder = source.dir.file_name().unwrap_or_default().to_string_lossy();
-        let mut name = written.unwrap_or(&folder).to_lowercase();
-        name.retain(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_'));
-        name.trim_start_matches(['-', '_']).to_owned()
+        name_of(&self.root)
     }
+
+    /// The absolute path of the first Compose file, or `-`.
+    pub fn first_file(&self) -> &Path {
+        &self.first_file
+    }
+}
+
+/// What the files say about the project as a whole.
+#[derive(Debug, Clone, Default)]
+pub struct Heading {
+    /// See [`Project::name`].
+    pub name: String,
+    pub targets: Vec<Target>,
+}
+
+/// Reads only the keys `name` and `x-targets`. So it works without the other variables, and without
+/// the env files and secrets that a fresh clone lacks.
+///
+/// # Errors
+/// A file is no YAML, or one of these keys is wrong.
+pub fn heading(input: &Input<'_>) -> Result<Heading> {
+    let report = Rc::new(Report::default());
+    let root = Loader::new(input, report.clone()).heading();
+    let read =
+        |root: Node| Heading { name: name_of(&root), targets: targets::read(root.get(TARGETS)) };
+    report.verdict(root.map(read))
+}
+
+fn name_of(root: &Node) -> String {
+    let source = &root.source;
+    if let Some(name) = source.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()) {
+        return name.clone();
+    }
+    let written = root.text_at("name").filter(|name| !name.is_empty());
+    let folder = source.dir.file_name().unwrap_or_default().to_string_lossy();
+    let mut name = written.unwrap_or(&folder).to_lowercase();
+    name.retain(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_'));
+    name.trim_start_matches(['-', '_']).to_owned()
 }
 
 /// Fails only if there is no tree to go on with. Other errors wait in the project, for those of the
@@ -102,10 +136,7 @@ pub fn variables(input: &Input<'_>) -> Result<BTreeMap<String, String>> {
 }
 
 fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
-    let named = |path: &PathBuf| Named {
-        path: if path == Path::new(STDIN) { path.clone() } else { joined(&input.dir, path) },
-        by: None,
-    };
+    let named = |path: &PathBuf| Named::by_user(&input.dir, path);
     let files: Vec<_> = input.files.iter().map(named).collect();
     let env_files: Vec<_> = input.env_files.iter().map(named).collect();
     let mut loader = Loader::new(input, report.clone());
@@ -141,6 +172,11 @@ struct Named<'a> {
 }
 
 impl<'a> Named<'a> {
+    fn by_user(dir: &Path, path: &Path) -> Self {
+        let path = if path == Path::new(STDIN) { path.to_owned() } else { joined(dir, path) };
+        Self { path, by: None }
+    }
+
     fn by(node: &'a Node) -> Result<Self> {
         if node.text()?.contains("://") || node.text()?.starts_with("git@") {
             return Err(node.error("remote files are not supported: download it first"));
@@ -213,6 +249,32 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(root)
     }
 
+    /// Merges the files without any keys but those of a [`Heading`].
+    fn heading(&mut self) -> Result<Node> {
+        let input = self.input;
+        let named = |path: &PathBuf| Named::by_user(&input.dir, path);
+        let files: Vec<_> = input.files.iter().map(named).collect();
+        let env_files: Vec<_> = input.env_files.iter().map(named).collect();
+        let first = files.first().map(|first| first.path.clone()).unwrap_or_default();
+        let dir = self.dir_of(&first);
+        let variables = Rc::new(self.variables(&dir, &env_files, &input.variables)?);
+        let mut merged: Option<Node> = None;
+        for file in &files {
+            for mut document in self.parsed(file, &dir, &variables)? {
+                document.entries_mut()?.retain(|key, _| key == "name" || key == TARGETS);
+                self.fill.tree(&mut document)?;
+                match &mut merged {
+                    Some(merged) => merge::merge(merged, document),
+                    None => merged = Some(document),
+                }
+            }
+        }
+        let empty = || Error::Invalid(format!("{}: the file is empty", self.name_of(&first)));
+        let mut root = merged.ok_or_else(empty)?;
+        merge::drop_resets(&mut root);
+        Ok(root)
+    }
+
     fn dir_of(&self, file: &Path) -> PathBuf {
         file.parent().filter(|dir| dir.is_absolute()).unwrap_or(&self.input.dir).to_owned()
     }
@@ -255,12 +317,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(found)
     }
 
-    fn documents(
-        &mut self,
-        file: &Named<'_>,
-        dir: &Path,
-        variables: &Rc<Variables>,
-    ) -> Result<Vec<Node>> {
+    /// The documents of a file, as they are written.
+    fn parsed(&self, file: &Named<'_>, dir: &Path, variables: &Rc<Variables>) -> Result<Vec<Node>> {
         let text = self.fill.files.text(&file.path);
         let text = text.map_err(|err| unreadable(file.by, &file.path, err))?;
         let source = SourceFile {
@@ -272,6 +330,16 @@ impl<'a, 'b> Loader<'a, 'b> {
         };
         let mut documents = yaml::parse(&text, source, &self.fill.files)?;
         documents.retain(|document| !document.is_null());
+        Ok(documents)
+    }
+
+    fn documents(
+        &mut self,
+        file: &Named<'_>,
+        dir: &Path,
+        variables: &Rc<Variables>,
+    ) -> Result<Vec<Node>> {
+        let mut documents = self.parsed(file, dir, variables)?;
         for document in &mut documents {
             if self.input.interpolate {
                 self.fill.tree(document)?;

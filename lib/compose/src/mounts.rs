@@ -7,7 +7,7 @@ use crate::networks::identity;
 use crate::node::{Files, Node, unreadable};
 use crate::read;
 use crate::stack::Namespace;
-use crate::volume_policy;
+use crate::{keys, label_keys, volume_policy};
 use shoal_model::mount::is_tmpfs_flag;
 use shoal_model::secret::SecretKind;
 use shoal_model::volume::sharing;
@@ -206,7 +206,8 @@ impl<'a> Declared<'a> {
         let mut fields = Fields::of(node)?;
         let (name, is_external) = identity(&mut fields, key, stack)?;
         if is_external {
-            let keys = "file environment content labels template_driver driver driver_opts";
+            let keys =
+                "file environment content labels template_driver driver driver_opts x-on-change";
             fields.disregard(keys, "it is external");
             fields.done();
             return Ok(Self { name, node, spec: None });
@@ -225,6 +226,8 @@ impl<'a> Declared<'a> {
             templating: fields.word("template_driver", &["golang"]).map(templating),
             ..SecretSpec::default()
         };
+        let spec_with = |labels| SecretSpec { labels, ..SecretSpec::default() };
+        label_keys::add(&mut spec.labels, &mut fields, keys::SECRET, spec_with);
         fields.done();
         spec.labels_to_settings().map_err(|err| node.error(err))?;
         sources.iter().flatten().try_for_each(|source| source.text().map(drop))?;

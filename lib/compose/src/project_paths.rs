@@ -6,6 +6,7 @@
 use crate::extensions::{DIALECT, PATHS};
 use crate::fields::word;
 use crate::host_paths;
+use crate::keys::PATH_KINDS;
 use crate::load::Project;
 use crate::mounts::{self, Volumes};
 use crate::node::{Body, Node};
@@ -88,7 +89,7 @@ impl Project<'_> {
             if path.starts_with('/') {
                 node.refuse("an absolute path is always the server's: write a relative one");
             }
-            let kind = match node.reported(word(node, &["files", "data", "host"]))?? {
+            let kind = match node.reported(word(node, &PATH_KINDS))?? {
                 "files" => PathKind::Files,
                 "data" => PathKind::Data,
                 _ => PathKind::Host,

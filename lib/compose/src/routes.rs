@@ -2,20 +2,10 @@
 
 use crate::error::Result;
 use crate::fields::{Fields, each};
+use crate::keys::ROUTE_LISTS;
 use crate::node::{Body, Node};
 use crate::read;
 use shoal_wire::docker::route::{OPTIONS, Route};
-
-/// The keys that take a list, and the option that each item sets.
-const LISTS: [(&str, &str); 7] = [
-    ("allow", "allow"),
-    ("auth_headers", "auth-header"),
-    ("cors", "cors"),
-    ("cors_methods", "cors-method"),
-    ("cors_headers", "cors-header"),
-    ("cors_expose", "cors-expose"),
-    ("error_statuses", "error-status"),
-];
 
 /// Each item is the text of `--route`, or a mapping.
 pub(crate) fn routes(items: &[Node]) -> Vec<Route> {
@@ -46,7 +36,7 @@ fn long(node: &Node) -> Result<Route> {
                 )?;
             }
             (_, body) => {
-                let repeated = LISTS.iter().find(|(name, _)| *name == key);
+                let repeated = ROUTE_LISTS.iter().find(|(name, _)| *name == key);
                 match (repeated, body) {
                     (Some((_, option)), Body::List(items)) if !items.is_empty() => {
                         items.iter().try_for_each(|item| set(&mut route, option, item))?;

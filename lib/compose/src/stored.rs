@@ -20,8 +20,8 @@ use std::rc::Rc;
 /// A larger file loses its comments, which bounds the work.
 const LAYOUT_BYTES_MAX: usize = 256 << 10;
 /// The keys of a secret that are kept.
-const SECRET_KEYS: [&str; 6] =
-    ["environment", "external", "file", "labels", "name", "template_driver"];
+const SECRET_KEYS: [&str; 7] =
+    ["environment", "external", "file", "labels", "name", "template_driver", "x-on-change"];
 /// The mappings in an object whose keys are fixed, so that a key that begins with `x-` has no
 /// effect there.
 const FIXED_MAPPINGS: [&str; 4] = ["build", "deploy", "healthcheck", "logging"];

@@ -1,0 +1,161 @@
+//! Shoal's own keys of a Compose file. The loader knows them by these tables, and `schema` writes
+//! them down for editors. Words and inner keys come from the types that the values are read into.
+
+use Shape::{Either, Flag, List, Named, Object, Settings, Value, Words};
+use shoal_wire::Word;
+use shoal_wire::docker::autoscale;
+use shoal_wire::docker::route::{OPTIONS, RouteProtocol, RouteTls};
+use shoal_wire::docker::settings::{Judge, OnPartition, Overlap, Rebalance, Together};
+use shoal_wire::docker::volume_policy::{BACKUP_KEYS, COPY_KEYS, SNAPSHOT_KEYS};
+use shoal_wire::v1::stack::Dialect;
+
+/// One key of a mapping.
+pub(crate) struct Key {
+    pub(crate) name: &'static str,
+    pub(crate) shape: Shape,
+    /// What an editor says about it.
+    pub(crate) about: &'static str,
+}
+
+/// What the value of a key looks like.
+#[derive(Clone, Copy)]
+pub(crate) enum Shape {
+    /// A single value.
+    Value,
+    Flag,
+    Words(fn() -> Vec<&'static str>),
+    List(&'static Shape),
+    /// A mapping whose keys the user chooses.
+    Named(&'static Shape),
+    /// A mapping with these keys.
+    Object(&'static [Key]),
+    /// The value of the main key alone, or a mapping of that key and others. These may be written
+    /// with `-` or `_`.
+    Settings(&'static str, fn() -> Vec<(&'static str, Shape)>),
+    Either(&'static [Shape]),
+}
+
+pub(crate) const TARGETS: &str = "x-targets";
+
+pub(crate) const TOP: &[Key] = &[
+    key("x-dialect", Words(words::<Dialect>), "Whose meaning counts where the file is silent."),
+    key("x-paths", Named(&Words(|| PATH_KINDS.to_vec())), "What each relative bind becomes."),
+    key(TARGETS, Named(&Object(TARGET)), "Where the project runs, such as production and staging."),
+];
+
+const TARGET: &[Key] = &[
+    key("cluster", Value, "The name of one of your contexts, or the host that it leads to."),
+    key("stack", Value, "The name of the stack. The default is that of the project."),
+    key("env_file", Value, "The file to read variables from instead of .env."),
+    key("default", Flag, "Whether commands go here without --target."),
+];
+
+pub(crate) const SERVICE: &[Key] = &[
+    key("x-apart", List(&Value), "The services that its tasks never share a node with."),
+    key("x-near", List(&Value), "The services that each task runs near."),
+    key("x-rebalance", Words(words::<Rebalance>), "Whether tasks are levelled over the nodes."),
+    key("x-rebalance-after", Value, "How long a node must be stable before tasks move to it."),
+    key("x-routes", List(&Settings("host", route)), "Host names that lead here, with HTTPS."),
+    key("x-secret-env", Either(&[Named(&Value), List(&Value)]), "Variables from secrets."),
+    key("x-together", Words(words::<Together>), "With which tasks of the stack it shares a node."),
+];
+
+/// The keys of a service that may also stand under its `deploy`.
+pub(crate) const DEPLOY: &[Key] = &[
+    key("x-autoscale", Settings("replicas", || listed(autoscale::KEYS)), "Scales with the load."),
+    key("x-drain-timeout", Value, "How long a task that is to stop may finish its requests."),
+    key("x-follow-image", Value, "The time between two looks at the tag of the image."),
+    key("x-judge", Either(&[Words(words::<Judge>), Flag]), "Whether failing requests roll back."),
+    key("x-promote-after", Value, "The time after which a good canary is promoted."),
+    key("x-schedule", Either(&[Value, Object(SCHEDULE)]), "Makes it a job with these times."),
+];
+
+const SCHEDULE: &[Key] = &[
+    key("cron", Value, "Five fields of cron, @daily or @every 90s."),
+    key("time_zone", Value, "Such as Europe/Berlin. The default is UTC."),
+    key("overlap", Words(words::<Overlap>), "What happens if the last run has not ended."),
+];
+
+/// The keys of a service that mean the same as a label: `x-NAME` is `shoal.NAME`.
+pub(crate) const SERVICE_LABELS: &[Key] = &[
+    key("x-cloud-metadata", Flag, "Lets the tasks reach the cloud's metadata service."),
+    key("x-down-limit", Value, "How long a node may be silent before its tasks are replaced."),
+    key(
+        "x-liveness",
+        Settings("check", || listed("interval, timeout, retries or start-period")),
+        "Restarts a task that fails this check: http:PORT/PATH, tcp:PORT or cmd:COMMAND.",
+    ),
+    key("x-on-partition", Words(words::<OnPartition>), "What a node does when it is cut off."),
+    key(
+        "x-readiness",
+        Settings("check", || listed("interval, timeout or retries")),
+        "A task gets traffic while it passes this check: http:PORT/PATH, tcp:PORT or cmd:COMMAND.",
+    ),
+    key("x-sticky", Value, "A client's connections go to one task until it is idle this long."),
+    key("x-update-deadline", Value, "An update without progress for this long has failed."),
+];
+
+/// The keys of a secret or a config. They too mean the same as labels.
+pub(crate) const SECRET: &[Key] =
+    &[key("x-on-change", Value, "How tasks get new data: restart, signal=NAME or none.")];
+
+pub(crate) const VOLUME: &[Key] = &[
+    key("x-apart", Flag, "Its data need not be of one instant with the task's other volumes."),
+    key("x-backup", Settings("to", || listed(BACKUP_KEYS)), "Backups, in a repository of restic."),
+    key("x-copies", Settings("count", || listed(COPY_KEYS)), "Standby copies on other nodes."),
+    key("x-one-writer", Flag, "Whether a second task that would write it is refused."),
+    key(
+        "x-shared",
+        Either(&[Flag, Words(|| vec!["one-writer", "many-writers"])]),
+        "All nodes reach its storage.",
+    ),
+    key("x-snapshots", Settings("size", || listed(SNAPSHOT_KEYS)), "Keeps it on btrfs."),
+];
+
+/// The keys of a bind in its long form.
+pub(crate) const MOUNT: &[Key] = &[
+    key("x-create", Flag, "Lets the first deployment make the source."),
+    key("x-one-writer", Flag, "False says that the data is for sharing."),
+    key("x-shared", Flag, "The source is the same on all nodes."),
+];
+
+pub(crate) const PATH_KINDS: [&str; 3] = ["files", "data", "host"];
+
+/// The keys of a route that take a list, and the option that each item sets.
+pub(crate) const ROUTE_LISTS: [(&str, &str); 7] = [
+    ("allow", "allow"),
+    ("auth_headers", "auth-header"),
+    ("cors", "cors"),
+    ("cors_methods", "cors-method"),
+    ("cors_headers", "cors-header"),
+    ("cors_expose", "cors-expose"),
+    ("error_statuses", "error-status"),
+];
+
+const fn key(name: &'static str, shape: Shape, about: &'static str) -> Key {
+    Key { name, shape, about }
+}
+
+fn words<T: Word>() -> Vec<&'static str> {
+    T::ALL.iter().map(|(word, _)| *word).collect()
+}
+
+/// The keys in a list such as `a, b or c`, each with a single value.
+fn listed(keys: &'static str) -> Vec<(&'static str, Shape)> {
+    keys.split(", ").flat_map(|part| part.split(" or ")).map(|key| (key, Value)).collect()
+}
+
+/// A later entry replaces an earlier one of the same name.
+fn route() -> Vec<(&'static str, Shape)> {
+    const SEVERAL: Shape = Either(&[Value, List(&Value)]);
+    const OWN: &[(&str, Shape)] = &[
+        ("path", Value),
+        ("port", Value),
+        ("headers", Named(&Value)),
+        ("request_headers", Named(&Value)),
+        ("protocol", Words(words::<RouteProtocol>)),
+        ("tls", Either(&[Words(words::<RouteTls>), Flag])),
+    ];
+    let options = OPTIONS.into_iter().map(|option| (option, Value));
+    options.chain(ROUTE_LISTS.map(|(key, _)| (key, SEVERAL))).chain(OWN.iter().copied()).collect()
+}

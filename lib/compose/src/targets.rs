@@ -1,0 +1,56 @@
+//! The key `x-targets`: the places where a project runs.
+
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::node::Node;
+use crate::read::flag;
+use std::path::PathBuf;
+
+/// A cluster and a stack, under a name such as `production`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Target {
+    pub name: String,
+    /// Where it is declared, as `FILE:LINE`.
+    pub place: String,
+    /// It only chooses among the clusters that the user has. `None`: the current one.
+    pub cluster: Option<String>,
+    /// `None`: the name of the project.
+    pub stack: Option<String>,
+    /// Takes the place of `.env`.
+    pub env_file: Option<PathBuf>,
+    /// Whether it is meant when the user names none. An only target is, unless it says otherwise.
+    pub is_default: bool,
+}
+
+/// The targets that are right. The others are reported.
+pub(crate) fn read(section: Option<&Node>) -> Vec<Target> {
+    let entries = section.and_then(|node| node.reported(node.entries())).unwrap_or_default();
+    let mut all = Vec::new();
+    let mut default = None;
+    for &(name, node) in &entries {
+        let target = Fields::whole(node, |fields| Target {
+            name: name.to_owned(),
+            place: node.place(),
+            cluster: fields.with("cluster", filled),
+            stack: fields.with("stack", filled),
+            env_file: fields.with("env_file", Node::path),
+            is_default: fields.with("default", flag).unwrap_or(entries.len() == 1),
+        });
+        let Some(target) = node.reported(target) else { continue };
+        if target.is_default
+            && let Some(other) = default.replace(name)
+        {
+            node.refuse(format!("`{other}` is the default too: only one target can be"));
+        }
+        all.push(target);
+    }
+    all
+}
+
+/// A variable that somebody forgot to set must not send a release elsewhere.
+fn filled(node: &Node) -> Result<String> {
+    match node.name()? {
+        "" => Err(node.error("it is empty: write a name, or set its variable")),
+        name => Ok(name.to_owned()),
+    }
+}
