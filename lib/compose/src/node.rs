@@ -48,7 +48,7 @@ pub(crate) struct Node {
     pub(crate) body: Body,
     /// Whether the file gives it an anchor, so that it may be used elsewhere.
     pub(crate) is_anchored: bool,
-    /// For the source of a bind, where it began as the user wrote it.
+    /// For a path, where it began as the user wrote it.
     pub(crate) path_start: PathStart,
 }
 

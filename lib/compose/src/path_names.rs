@@ -14,7 +14,7 @@ pub enum PathSource {
     Data,
 }
 
-/// Makes the source of a bind absolute, and notes where it began. In a text that belongs to no
+/// Makes a path absolute, and notes where it began. In a text that belongs to no
 /// folder, a relative one becomes its name.
 pub(crate) fn resolve(source: &mut Node) -> Result<()> {
     let Some(text) = source.as_text() else { return Ok(()) };
@@ -32,7 +32,11 @@ pub(crate) fn resolve(source: &mut Node) -> Result<()> {
 
 /// The name of the path that `mount` binds in the project at `dir`, unless that is a server's path.
 pub(crate) fn of_mount(mount: &Node, dir: &Path) -> Option<String> {
-    let source = mount.get("source")?;
+    of_source(mount.get("source")?, dir)
+}
+
+/// The name of a path that has been [resolved](resolve), unless it was written as an absolute one.
+pub(crate) fn of_source(source: &Node, dir: &Path) -> Option<String> {
     let text = source.as_text()?;
     let path = match source.path_start {
         PathStart::Root => return None,

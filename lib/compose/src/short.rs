@@ -9,6 +9,7 @@ use crate::node::{Body, Entries, Node, PathStart};
 use crate::path_names;
 use crate::report::suggestion;
 use shoal_model::host_path::is_of_system;
+use std::path::Path;
 
 type Rewrite = fn(&mut Node) -> Result<()>;
 
@@ -56,10 +57,25 @@ const REWRITES: &[(&str, Rewrite)] = &[
 ];
 
 pub(crate) fn expand(document: &mut Node) {
-    REWRITES.iter().for_each(|(path, rewrite)| visit(document, path, *rewrite));
+    REWRITES.iter().for_each(|(path, rewrite)| visit(document, path, rewrite));
 }
 
-fn visit(node: &mut Node, path: &str, rewrite: Rewrite) {
+/// Writes the paths of builds, secrets and configs as they are called in every checkout of the
+/// project at `dir`.
+pub(crate) fn make_portable(root: &mut Node, dir: &Path) {
+    let rename = |node: &mut Node| -> Result<()> {
+        if let Some(name) = path_names::of_source(node, dir) {
+            node.body = Body::Text(name);
+        }
+        Ok(())
+    };
+    let builds = ["services.*.build.context", "services.*.build.additional_contexts.*"];
+    for path in builds.into_iter().chain(["secrets.*.file", "configs.*.file"]) {
+        visit(root, path, &rename);
+    }
+}
+
+fn visit(node: &mut Node, path: &str, rewrite: &dyn Fn(&mut Node) -> Result<()>) {
     match path.split_once('.').unwrap_or((path, "")) {
         ("", _) => node.change(rewrite),
         ("*", rest) => node.children_mut().into_iter().for_each(|it| visit(it, rest, rewrite)),
@@ -112,7 +128,8 @@ fn list(node: &mut Node) -> Result<()> {
 /// A single value becomes a mapping with that value under `key`.
 fn under(node: &mut Node, key: &str) -> Result<()> {
     if let Some(text) = node.as_text() {
-        node.body = node.with_texts(&[(key, text)]).body;
+        let value = Node { path_start: node.path_start, ..node.with_text(text) };
+        node.body = Body::Map(Entries::from([(key.to_owned(), value)]));
     }
     Ok(())
 }
@@ -123,10 +140,7 @@ fn is_open(node: &Node) -> bool {
 }
 
 fn absolute(node: &mut Node) -> Result<()> {
-    if node.as_text().is_some() && !is_open(node) {
-        node.body = Body::Text(node.path()?.display().to_string());
-    }
-    Ok(())
+    if is_open(node) { Ok(()) } else { path_names::resolve(node) }
 }
 
 fn context(node: &mut Node) -> Result<()> {

@@ -43,6 +43,7 @@ impl Project<'_> {
         let secrets = SecretData::of(&self.root, &self.files);
         let mut resolved = self.root.clone();
         self.name_paths(&mut resolved, |name| self.settled.contains_key(name));
+        short::make_portable(&mut resolved, &self.root.source.dir);
         drop_own_keys(&mut resolved);
         drop_secrets(&mut resolved, &secrets);
         let is_faithful = |text: &String| {
@@ -77,8 +78,8 @@ impl Project<'_> {
     }
 }
 
-/// What a text of one document means by itself. Variables stay as they are, and a relative path is
-/// [`Body::Wrong`], unless it is a bind's.
+/// What a text of one document means by itself. Variables stay as they are, and a relative path
+/// becomes its name.
 fn read(text: &str, name: &str) -> Option<Node> {
     let source = SourceFile {
         name: name.to_owned(),
