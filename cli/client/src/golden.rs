@@ -43,7 +43,8 @@ fn help(words: &str) -> String {
 
 #[test]
 fn golden_help_lists_the_commands_in_groups() {
-    check("help.txt", &help(""));
+    let mut all = crate::help::grouped(Cli::command()).term_width(100);
+    check("help.txt", &all.render_help().to_string());
 }
 
 #[test]

@@ -1,11 +1,42 @@
-//! The top-level help, which lists the commands in groups. Clap can only print them as one list.
+//! The first screen of help, and the list of all commands in groups. Clap can only print them as
+//! one list.
 
 use clap::Command;
+
+/// What `shoal --help` prints. With the next prompt, it fits 24 lines of 80 columns.
+pub(crate) const FIRST_SCREEN: &str = "\
+Usage: shoal [--target NAME | --context NAME] COMMAND
+
+Your application, in the folder of its Compose file:
+  deploy     Build it, release it, and wait until it runs
+  rollback   Go back to the release before
+  logs       Show its logs, or those of one service: logs -f web
+  env        List and change the variables that the cluster keeps for it
+  svc        Its services: svc ls, svc exec web sh, svc scale web=3
+  stack      Its tasks and versions: stack ps, stack history
+  volume     Its data: volume backups data, volume restore
+
+Your cluster:
+  status     Say what is wrong, and what to do about it
+  ui         Open the dashboard
+  machine    Set up, upgrade and reboot servers: machine init root@HOST
+  node       List the servers, and move work off them: node ls, node drain
+  alert      Be told when something goes wrong: alert add URL
+  user       Invite colleagues, and log in
+  token      Let a CI job deploy
+  context    List your clusters, and choose one
+
+`shoal commands` lists all commands and options, among them Docker's.
+`shoal COMMAND --help` says more about one.
+";
 
 /// Headings, and the commands below each. A command that is not named here is listed under
 /// [`OTHERS`].
 const GROUPS: [(&str, &str); 6] = [
-    ("Applications in a cluster", "deploy stack service route ingress cert secret config ui"),
+    (
+        "Applications in a cluster",
+        "deploy rollback stack service route ingress cert secret config ui",
+    ),
     (
         "The cluster and its machines",
         "status machine install uninstall init join join-token leave node swarm net usage doctor daemon playground",
@@ -57,6 +88,16 @@ mod tests {
     use super::*;
     use crate::args::Cli;
     use clap::CommandFactory as _;
+
+    #[test]
+    fn the_first_screen_is_one_screen_of_commands_that_exist() {
+        assert!(FIRST_SCREEN.lines().count() < 24);
+        assert!(FIRST_SCREEN.lines().all(|line| line.len() <= 80));
+        let root = Cli::command();
+        for row in FIRST_SCREEN.lines().filter_map(|line| line.strip_prefix("  ")) {
+            assert!(root.find_subcommand(row.split(' ').next().unwrap()).is_some(), "{row}");
+        }
+    }
 
     #[test]
     fn groups_name_only_commands_that_exist() {

@@ -53,7 +53,7 @@ pub(crate) fn parse(grammar: Grammar<'_>) -> std::result::Result<Cli, ExitCode> 
     })
 }
 
-/// The commands of this name one level down, such as `shoal stack rollback` for `rollback`.
+/// The commands of this name one level down, such as `shoal service scale` for `scale`.
 fn in_groups(grammar: Grammar<'_>, name: &str) -> Vec<String> {
     let mut root = grammar();
     root.build();
@@ -83,14 +83,15 @@ fn parse_words(
     }
 }
 
-/// Rewrites `--rm=true` and `-t=false`, and moves a `--host` from behind the command to the front.
+/// Rewrites `--rm=true` and `-t=false`, and moves the flags that choose a cluster from behind the
+/// command to the front.
 fn rewrite(grammar: Grammar<'_>, words: &mut Vec<OsString>, refusal: &clap::Error) -> Option<()> {
     let refused = refusal.get(ContextKind::InvalidArg)?.to_string();
     let mut texts = words.iter().map(|word| word.to_str().unwrap_or_default());
     let short = match (refusal.kind(), refused.as_str()) {
         (ErrorKind::TooManyValues, _) => false,
         (ErrorKind::UnknownArgument, "-=") => true,
-        (ErrorKind::UnknownArgument, "-H" | "--host") => {
+        (ErrorKind::UnknownArgument, "-H" | "--host" | "--context" | "--target") => {
             let at = texts.position(|word| word.split('=').next() == Some(&refused))?;
             let count = if words[at] == *refused { 2 } else { 1 };
             return words.get_mut(1..at + count).map(|front| front.rotate_right(count));
@@ -237,6 +238,8 @@ mod tests {
         check("d run --privileged=true --rm=false i --rm=true", "d run --privileged i --rm=true");
         check("d run -d=1 -it=false i -t=0", "d run -d -i i -t=0");
         check("d ps -a -H unix:///s -q", "d -H unix:///s ps -a -q");
+        check("d logs web --target test", "d --target test logs web");
+        check("d build --target test .", "d build --target test .");
         check("d run --name a --name b i -H x", "d run --name a --name b i -H x");
         check("d run --init=1 --sig-proxy=F i", "d run --init=true --sig-proxy=false i");
     }

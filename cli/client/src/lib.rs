@@ -15,6 +15,7 @@
 //! * `commands::scope` says whether a command is about one machine or about the cluster. For the
 //!   cluster, `connection::managers` finds a manager that answers, among those that
 //!   `connection::roster` has stored.
+//! * `commands::folder` gives a command the stack and the cluster of the working directory.
 //! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a
 //!   release is called.
 //! * `escaping` replaces `eprint!` and `eprintln!`, so that no message sends control characters to
@@ -93,7 +94,7 @@ use std::process::ExitCode;
 pub fn grammar(daemon_flags: fn(clap::Command) -> clap::Command) -> clap::Command {
     let root = Cli::command().mut_subcommand("daemon", |daemon| daemon.defer(daemon_flags));
     // Scripts look for commands under the heading `Commands:` in the help of `docker`.
-    if program::program_name() == "docker" { root } else { help::grouped(root) }
+    if program::program_name() == "docker" { root } else { root.help_template(help::FIRST_SCREEN) }
 }
 
 /// Parses this process's command line and runs it. `server` is `None` in the binary that has only
@@ -136,15 +137,19 @@ pub fn main(server: Option<Server>, page: PageFiles) -> ExitCode {
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut grammar(), program::program_name(), &mut script);
-            let printed = commands::print(&String::from_utf8_lossy(&script));
-            return printed.map_or_else(|err| err.exit_code(), |()| ExitCode::SUCCESS);
+            return show(&String::from_utf8_lossy(&script));
         }
+        Command::Commands => return show(&help::grouped(grammar()).render_help().to_string()),
         _ => return run_to_end(client_main(cli, server, page)),
     };
     match server {
         Some(server) => (server.run)(command),
         None => CliError::needs_server(name).report(),
     }
+}
+
+fn show(text: &str) -> ExitCode {
+    commands::print(text).map_or_else(|err| err.exit_code(), |()| ExitCode::SUCCESS)
 }
 
 /// The client alone does not know the daemon's flags. It takes any, so that it can say where the
@@ -156,13 +161,15 @@ fn any_flags(daemon: clap::Command) -> clap::Command {
         .after_help("The daemon runs on a Linux server. This program is only the client.")
 }
 
-async fn client_main(cli: Cli, server: Option<Server>, page: PageFiles) -> Result<()> {
+async fn client_main(mut cli: Cli, server: Option<Server>, page: PageFiles) -> Result<()> {
+    connection::config::choose_dir(cli.flags.config.as_deref());
+    let folder = commands::folder::enter(&mut cli)?;
     match cli.command {
         Command::Doctor(args) => {
             doctor::run(&cli.flags, args, server.map(|server| server.examine)).await
         }
         Command::Machine(command) => machine::dispatch(&cli.flags, command).await,
         Command::Ui(args) => ui::run(&cli.flags, args, page).await,
-        _ => commands::dispatch(cli).await,
+        _ => commands::dispatch(cli, &folder).await,
     }
 }

@@ -344,6 +344,9 @@ pub(crate) struct LogFlags {
     /// Show logs since a timestamp (2026-01-02T13:23:37Z) or relative time (42m)
     #[arg(long)]
     pub(crate) since: Option<String>,
+    /// Show logs before a timestamp (2026-01-02T13:23:37Z) or relative time (42m)
+    #[arg(long)]
+    pub(crate) until: Option<String>,
     /// Number of lines to show from the end of the logs
     #[arg(short = 'n', long, default_value = "all", allow_hyphen_values = true)]
     pub(crate) tail: String,
@@ -356,10 +359,8 @@ pub(crate) struct LogsArgs {
     pub(crate) details: bool,
     #[command(flatten)]
     pub(crate) logs: LogFlags,
-    /// Show logs before a timestamp (2026-01-02T13:23:37Z) or relative time (42m)
-    #[arg(long)]
-    pub(crate) until: Option<String>,
-    /// Name or ID
+    /// Name or ID of a container, or else of a service; . is all of this folder's stack
+    #[arg(default_value = super::here::HERE)]
     pub(crate) container: String,
 }
 

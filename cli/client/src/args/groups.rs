@@ -75,7 +75,7 @@ pub(crate) enum ContainerAction {
     Create(Box<container::CreateArgs>),
     /// Start stopped containers
     Start(container::StartArgs),
-    /// Fetch the logs of a container
+    /// Fetch the logs of a container, or of a service
     Logs(container::LogsArgs),
     /// Run a command in a running container
     Exec(container::ExecArgs),

@@ -62,13 +62,18 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Build and deploy the Compose file of this folder, as a stack
     Deploy {
-        /// Name of the stack (default: $COMPOSE_PROJECT_NAME, the file's name key, or the name of
-        /// its folder)
-        #[arg(short, long, value_name = "STACK")]
-        project_name: Option<String>,
+        /// Name of the stack (default: that of the target, $COMPOSE_PROJECT_NAME, the file's name
+        /// key, or the name of its folder)
+        #[arg(short, long, value_name = "STACK", default_value = stack::HERE, hide_default_value = true)]
+        project_name: String,
+        /// One of the file's x-targets, such as staging
+        #[arg(long, value_name = "NAME")]
+        target: Option<String>,
         #[command(flatten)]
         args: stack::DeployArgs,
     },
+    /// Take a stack back to an earlier version
+    Rollback(stack::RollbackArgs),
     /// Manage services
     #[command(visible_alias = "svc", subcommand)]
     Service(service::ServiceCommand),
@@ -188,6 +193,8 @@ pub(crate) enum Command {
     Doctor(system::DoctorArgs),
     /// Open the dashboard in the browser
     Ui(ui::UiArgs),
+    /// List all commands, and the options that come before them
+    Commands,
     /// Print a completion script for a shell
     Completion {
         /// Shell to generate the script for

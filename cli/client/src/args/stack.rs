@@ -4,6 +4,9 @@ use super::output::ListArgs;
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
+/// Stands for the stack of the working directory. No stack can have this name.
+pub(crate) const HERE: &str = ".";
+
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum StackCommand {
@@ -12,7 +15,8 @@ pub(crate) enum StackCommand {
     Deploy {
         #[command(flatten)]
         args: DeployArgs,
-        /// Name of the stack
+        /// Name of the stack; . is that of this folder
+        #[arg(default_value = HERE)]
         stack: String,
     },
     /// List stacks
@@ -29,14 +33,16 @@ pub(crate) enum StackCommand {
         /// Do not map IDs to names
         #[arg(long)]
         no_resolve: bool,
-        /// Name of the stack
+        /// Name of the stack; . is that of this folder
+        #[arg(default_value = HERE)]
         stack: String,
     },
     /// List the services of a stack
     Services {
         #[command(flatten)]
         list: ListArgs,
-        /// Name of the stack
+        /// Name of the stack; . is that of this folder
+        #[arg(default_value = HERE)]
         stack: String,
     },
     /// Remove the services, secrets, configs and networks of stacks; volumes stay
@@ -58,7 +64,8 @@ pub(crate) enum StackCommand {
         /// Only lines that match this regular expression, searched on the nodes; (?i) ignores case
         #[arg(long, value_name = "PATTERN", allow_hyphen_values = true)]
         grep: Option<String>,
-        /// Name of the stack
+        /// Name of the stack; . is that of this folder
+        #[arg(default_value = HERE)]
         stack: String,
     },
     /// List the kept versions of a stack
@@ -69,19 +76,22 @@ pub(crate) enum StackCommand {
         /// Print the resolved file of this version instead
         #[arg(long, value_name = "VERSION", conflicts_with = "format")]
         show: Option<u64>,
-        /// Name of the stack
+        /// Name of the stack; . is that of this folder
+        #[arg(default_value = HERE)]
         stack: String,
     },
     /// Print the end of the log of a version's builds
     BuildLog {
-        /// Name of the stack
+        /// Name of the stack; . is that of this folder
+        #[arg(default_value = HERE)]
         stack: String,
         /// The version (default: the current one)
         version: Option<u64>,
     },
     /// Compare two versions of a stack
     Diff {
-        /// Name of the stack
+        /// Name of the stack; . is that of this folder
+        #[arg(default_value = HERE)]
         stack: String,
         /// The older version (default: the one before TO)
         from: Option<u64>,
@@ -89,21 +99,7 @@ pub(crate) enum StackCommand {
         to: Option<u64>,
     },
     /// Deploy an earlier version of a stack again
-    Rollback {
-        /// The version to return to (default: the last earlier one that completed)
-        #[arg(long, value_name = "VERSION")]
-        to: Option<u64>,
-        /// Give secrets the data of that version back (default: they keep today's)
-        #[arg(long)]
-        restore_secrets: bool,
-        /// Also take this service back although it has data (default: those stay as they are)
-        #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
-        include: Vec<String>,
-        #[command(flatten)]
-        wait: WaitFlags,
-        /// Name of the stack
-        stack: String,
-    },
+    Rollback(RollbackArgs),
     /// Roll the version of a stack's canary out to all services
     Promote(DecisionArgs),
     /// Stop a stack's canary or unfinished deployment, and take its services back
@@ -113,7 +109,8 @@ pub(crate) enum StackCommand {
         /// Suppress progress output
         #[arg(short, long)]
         quiet: bool,
-        /// Name of the stack
+        /// Name of the stack; . is that of this folder
+        #[arg(default_value = HERE)]
         stack: String,
     },
     /// Check Compose files, and print them as one
@@ -177,6 +174,24 @@ pub(crate) struct AllowedFlags {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct RollbackArgs {
+    /// The version to return to (default: the last earlier one that completed)
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) to: Option<u64>,
+    /// Give secrets the data of that version back (default: they keep today's)
+    #[arg(long)]
+    pub(crate) restore_secrets: bool,
+    /// Also take this service back although it has data (default: those stay as they are)
+    #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
+    pub(crate) include: Vec<String>,
+    #[command(flatten)]
+    pub(crate) wait: WaitFlags,
+    /// Name of the stack; . is that of this folder
+    #[arg(default_value = HERE)]
+    pub(crate) stack: String,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct DecisionArgs {
     /// Exit without waiting for the services; the cluster goes on
     #[arg(short, long)]
@@ -184,11 +199,12 @@ pub(crate) struct DecisionArgs {
     /// Suppress progress output
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Name of the stack
+    /// Name of the stack; . is that of this folder
+    #[arg(default_value = HERE)]
     pub(crate) stack: String,
 }
 
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(crate) struct FileFlags {
     /// A Compose file, or - for standard input; later files override earlier ones (default:
     /// $COMPOSE_FILE, or compose.yaml and its override)
@@ -216,6 +232,9 @@ pub(crate) struct ConfigArgs {
     /// Only merge the files, and leave variables as they are
     #[arg(long)]
     pub(crate) skip_interpolation: bool,
+    /// Print the JSON schema of Shoal's x- keys instead, for your editor
+    #[arg(long, exclusive = true)]
+    pub(crate) schema: bool,
 }
 
 #[derive(Debug, Clone, Args)]

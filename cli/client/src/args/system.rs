@@ -4,7 +4,7 @@ use crate::args::output::{FormatArgs, PruneArgs};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct GlobalFlags {
     /// Daemon to connect to: unix://PATH, tcp://HOST:PORT or ssh://USER@HOST (default: SHOAL_HOST)
     #[arg(short = 'H', long)]
@@ -12,6 +12,9 @@ pub(crate) struct GlobalFlags {
     /// Context to use (default: DOCKER_CONTEXT, or that of `context use`)
     #[arg(short, long, conflicts_with = "host")]
     pub(crate) context: Option<String>,
+    /// One of the x-targets in this folder's Compose file, such as staging
+    #[arg(long, value_name = "NAME")]
+    pub(crate) target: Option<String>,
     /// Folder of the client's settings (default: DOCKER_CONFIG, or ~/.docker)
     #[arg(long)]
     pub(crate) config: Option<PathBuf>,

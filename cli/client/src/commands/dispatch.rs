@@ -10,6 +10,7 @@ use crate::args::user::UserCommand;
 use crate::args::{Cli, Command};
 use crate::client::Client;
 use crate::commands::build::build;
+use crate::commands::folder::Folder;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::scope::Scope;
 use crate::commands::{
@@ -17,14 +18,13 @@ use crate::commands::{
     net, network, node, registry, remote, route, run, secret, service, stack, stats, status, swarm,
     system, until_interrupted, volume,
 };
-use crate::connection::config;
 use crate::connection::roster::Roster;
 use crate::error::{CliError, Result};
+use crate::program::program_name;
 use shoal_model::secret::SecretKind;
 
 /// Runs a client command.
-pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
-    config::choose_dir(flags.config.as_deref());
+pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli, folder: &Folder) -> Result<()> {
     // These need no daemon: a broken context must not keep the user from mending it.
     match command {
         Command::Context(command) => context::dispatch(&flags, command).await,
@@ -32,19 +32,23 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
         Command::User(UserCommand::Login(args)) => super::login::login(args).await,
         Command::User(UserCommand::Logout) => super::login::logout(&flags).await,
         Command::Stack(StackCommand::Config(args)) => stack::config(&args),
-        command => in_scope(&Client::new(&flags)?, command).await,
+        Command::OnContainer(ContainerAction::Logs(args)) if program_name() != "docker" => {
+            let machine = Client::new(&flags)?;
+            until_interrupted(Box::pin(super::logs_by_name::show(&machine, args, folder))).await
+        }
+        command => in_scope(&Client::new(&flags)?, command, folder).await,
     }
 }
 
 /// Sends a command to the machine or to the cluster, and keeps what the context knows of the
 /// managers true.
-async fn in_scope(machine: &Client, command: Command) -> Result<()> {
+async fn in_scope(machine: &Client, command: Command, folder: &Folder) -> Result<()> {
     let scope = Scope::of(&command);
     let client = match scope {
         Scope::Machine | Scope::Membership => machine.clone(),
         Scope::Cluster | Scope::Managers => machine.of_cluster(),
     };
-    client.attending(Box::pin(on_daemon(&client, command))).await?;
+    client.attending(Box::pin(on_daemon(&client, command, folder))).await?;
     match (scope, &client.managers) {
         (Scope::Membership, Some(_)) => Roster::forget(&client.context),
         (Scope::Managers, Some(managers)) => managers.refresh().await,
@@ -54,10 +58,14 @@ async fn in_scope(machine: &Client, command: Command) -> Result<()> {
 }
 
 #[expect(clippy::too_many_lines, reason = "one flat table with an arm per command")]
-async fn on_daemon(client: &Client, command: Command) -> Result<()> {
+async fn on_daemon(client: &Client, mut command: Command, folder: &Folder) -> Result<()> {
+    folder.complete_names(client, &mut command).await?;
     match command {
         Command::Service(command) => service::dispatch(client, command).await,
-        Command::Deploy { project_name, args } => stack::deploy(client, &args, project_name).await,
+        Command::Deploy { project_name, args, .. } => {
+            stack::deploy(client, &args, project_name).await
+        }
+        Command::Rollback(args) => stack::dispatch(client, StackCommand::Rollback(args)).await,
         Command::Stack(command) => stack::dispatch(client, command).await,
         Command::Access(command) => access::dispatch(client, command).await,
         Command::Alert(command) => alert::dispatch(client, command).await,
@@ -106,6 +114,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Status { all, format } => status::status(client, all, format).await,
         Command::System(command) => system::dispatch(client, command).await,
         Command::Completion { .. }
+        | Command::Commands
         | Command::Context(_)
         | Command::Doctor(_)
         | Command::Logout(_)

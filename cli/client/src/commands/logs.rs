@@ -1,6 +1,7 @@
 //! The output of containers, on its way to our own streams.
 
 use crate::args::container::{LogFlags, LogsArgs};
+use crate::args::stack::HERE;
 use crate::client::{Chunks, Client, protocol};
 use crate::commands::container::details;
 use crate::error::{CliError, Result};
@@ -12,11 +13,7 @@ use shoal_wire::docker::service::Service;
 use std::io::Write;
 
 /// The query of a request for logs, with times to the nanosecond.
-fn log_query(
-    flags: &LogFlags,
-    until: Option<&str>,
-    details: bool,
-) -> Result<Vec<(&'static str, String)>> {
+fn log_query(flags: &LogFlags, details: bool) -> Result<Vec<(&'static str, String)>> {
     let switches = [
         ("stdout", true),
         ("stderr", true),
@@ -26,14 +23,17 @@ fn log_query(
     ];
     let mut query = Vec::from(switches.map(|(name, on)| (name, on.to_string())));
     query.push(("tail", flags.tail.clone()));
-    for (name, text) in [("since", flags.since.as_deref()), ("until", until)] {
+    for (name, text) in [("since", flags.since.as_deref()), ("until", flags.until.as_deref())] {
         query.extend(parse::time(&format!("--{name}"), text)?.map(|at| (name, at)));
     }
     Ok(query)
 }
 
 pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
-    let query = log_query(&args.logs, args.until.as_deref(), args.details)?;
+    if args.container == HERE {
+        return Err(CliError::refused("name the container whose logs you want"));
+    }
+    let query = log_query(&args.logs, args.details)?;
     let tty = match details(client, &args.container).await {
         Err(error) if error.is_not_found() && is_service(client, &args.container).await => {
             let name = &args.container;

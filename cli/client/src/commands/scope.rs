@@ -31,6 +31,7 @@ impl Scope {
     pub(super) fn of(command: &Command) -> Self {
         match command {
             Command::Deploy { .. }
+            | Command::Rollback(_)
             | Command::Service(_)
             | Command::Stack(_)
             | Command::Cert(_)
@@ -77,6 +78,7 @@ impl Scope {
             | Command::Info(_) => Self::Machine,
             // These make a client of their own, or need none.
             Command::Completion { .. }
+            | Command::Commands
             | Command::Context(_)
             | Command::Doctor(_)
             | Command::Logout(_)

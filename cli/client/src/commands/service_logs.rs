@@ -80,8 +80,9 @@ pub(super) async fn of_stack(
 
 fn query(flags: &LogFlags, grep: Option<String>) -> Result<LogsQuery> {
     let since = parse::time("--since", flags.since.as_deref())?;
+    let until = parse::time("--until", flags.until.as_deref())?;
     // As in Docker, anything but a count means all lines.
-    Ok(LogsQuery { since, until: None, tail: flags.tail.parse().ok(), follow: flags.follow, grep })
+    Ok(LogsQuery { since, until, tail: flags.tail.parse().ok(), follow: flags.follow, grep })
 }
 
 /// `head` makes what stands between a line's time and its text.

@@ -35,6 +35,12 @@ pub(crate) fn host_variable() -> &'static str {
     if program_name() == "docker" { "DOCKER_HOST" } else { "SHOAL_HOST" }
 }
 
+/// Whether flags or the environment name the daemon, so that no file has a say.
+pub(crate) fn is_named(flags: &GlobalFlags) -> bool {
+    let mut variables = [host_variable(), TOKEN_VARIABLE, "DOCKER_CONTEXT"].into_iter();
+    flags.context.is_some() || flags.host.is_some() || variables.any(|it| variable(it).is_some())
+}
+
 pub(crate) fn current_context(flags: &GlobalFlags) -> String {
     let name = match &flags.context {
         Some(name) => name.clone(),

@@ -32,12 +32,17 @@ pub(super) async fn init(args: MachineInitArgs) -> Result<()> {
     }
     let plan = Plan { destination: &destination, context: &name, is_saved, request, binaries };
     let answerer = plan.carry_out().await.map_err(|error| failure(&destination.host, &error))?;
+    let before = Some(choice::chosen()).filter(|before| context::exists(before) && *before != name);
+    let before = before.as_deref().unwrap_or(context::DEFAULT);
     choice::choose(&name)?;
     contexts::warn_of_variable();
     print(&format!(
         "The cluster is ready. `shoal` now uses its context, \"{name}\"; \
-         `shoal context use default` switches back.\n\
+         `shoal context use {before}` switches back.\n\
+         A project stays with this cluster if its Compose file has \
+         `x-targets: {{production: {{cluster: {}}}}}`.\n\
          {}Add machines with `shoal machine add USER@HOST`.\n",
+        destination.host,
         docker::offer(&name, &destination.url(), answerer)
     ))
 }

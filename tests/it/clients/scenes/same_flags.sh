@@ -7,6 +7,8 @@ has_flags() {
     local ours theirs flag words
     read -ra words <<<"$1"
     ours=$(shoal "${words[@]}" --help)
+    # The first screen leaves the global options to the full list.
+    [[ $1 ]] || ours=$(shoal commands)
     theirs=$(docker "${words[@]}" --help)
     for flag in $(grep -oE '^ {2,6}(-., )?--[a-z0-9-]+' <<<"$theirs" | grep -vE -- "--($absent)$" || true); do
         compared=$((compared + 1))

@@ -127,11 +127,13 @@ for words in 'logs web' 'logs web.1' 'ps web' 'inspect web' 'exec web true' 'run
     refused 'did you mean `shop_web`?' dan svc $words
 done
 refused 'did you mean `bank_web` or `shop_web`?' shoal svc logs web
-refused 'use `shoal svc logs shop_web`' shoal logs shop_web
+shoal logs shop_web
 refused 'did you mean `shop_data`?' dan volume backup data
 refused 'denied: use `shoal stack ps`' dan ps
 refused 'denied: use `shoal stack ps`' as dan docker ps
-refused 'denied: use `shoal svc logs`' vera logs shop_web
+vera logs shop_web
+refused 'no service `bank_web`' vera logs bank_web
+refused 'denied: use `shoal svc logs`' vera container logs shop_web
 refused '`shoal svc exec`' dan exec shop_web id
 
 # Events that are followed: the one of the other stack comes first, so it would be there by the time of the second.

@@ -25,19 +25,14 @@ use shoal_wire::v1::stack::{
     DeployRequest, Deployed, StackNetwork, StackSecret, StackService, StackVersion,
 };
 
-/// Without `name`, the stack has the name that Compose would give the project.
-pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: Option<String>) -> Result<()> {
+pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: String) -> Result<()> {
     let lifetime = args.expires.as_deref().map(|text| parse::lifetime("--expires", text));
     let expires_after_ms =
         lifetime.transpose()?.map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
     let options =
         DeployOptions { canary: args.canary, expires_after_ms, ..watch::options(&args.wait)? };
-    let is_chosen_here = name.is_none() || args.files.compose_file.is_empty();
     let mut loaded = files::stack(client, args, name).await?;
     let name = loaded.stack.name.clone();
-    if is_chosen_here && !args.wait.quiet {
-        eprintln!("Stack {name}, from {}", loaded.names.join(" and "));
-    }
     if options.plan {
         print(&rights::of_stack(&loaded))?;
         print(&loaded.paths.text(true))?;

@@ -8,6 +8,7 @@ use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::repository;
+use parking_lot::Mutex;
 use shoal_compose::{self as compose, FILE_BYTES_MAX, Input, PROJECT_NAME, Project, Stack};
 use shoal_wire::v1::stack::{BASIS, StackBasis};
 use std::cell::RefCell;
@@ -36,25 +37,15 @@ pub(super) struct Loaded {
     pub(super) paths: Paths,
 }
 
-/// Reads the files. Without `name`, the stack has the name that Compose would give the project.
-pub(super) async fn stack(
-    client: &Client,
-    args: &DeployArgs,
-    name: Option<String>,
-) -> Result<Loaded> {
+/// Reads the files as the stack `name`.
+pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> Result<Loaded> {
     let flags = &args.files;
     let reader = Reader::default();
     let read = |path: &Path| reader.read(path);
     let mut input = input(flags, &read)?;
     let files = choose_files(&mut input)?;
     let mut input = Input { files: &files, ..input };
-    let (mut project, name) = load_named(&mut input, name)?;
-    if name.is_empty() {
-        return Err(CliError::refused(
-            "the name of the folder gives the stack no name: add `name:` to the file, or use --project-name",
-        ));
-    }
-    check_name(&name)?;
+    let (mut project, name) = load_named(&mut input, Some(name))?;
     let basis = basis(client, &name).await?;
     let folder = folder_of(&input);
     let paths = Paths::settle(&mut project, (&name, &basis), &folder, args)?;
@@ -83,6 +74,9 @@ pub(super) async fn basis(client: &Client, name: &str) -> Result<StackBasis> {
 }
 
 pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
+    if args.schema {
+        return print(&compose::schema());
+    }
     let reader = Reader::default();
     let read = |path: &Path| reader.read(path);
     let mut input = input(&args.files, &read)?;
@@ -104,6 +98,35 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
         ));
     }
     print(&project.to_yaml()?)
+}
+
+/// What can be known of a project without its variables.
+pub(crate) struct Found {
+    /// The Compose files, as messages show them.
+    pub(crate) names: Vec<String>,
+    /// The folder of the first of them.
+    pub(crate) folder: PathBuf,
+    pub(crate) heading: Result<compose::Heading>,
+    /// Whether the files may have targets, even if they can't be understood.
+    pub(crate) mentions_targets: bool,
+}
+
+/// Fails if there are no Compose files.
+pub(crate) fn find(flags: &FileFlags) -> Result<Found> {
+    let mut input = input(flags, &read)?;
+    // A broken `.env` must not hide the targets.
+    let files = choose_files(&mut input)
+        .or_else(|error| discovery::files(&input.dir, &input.variables).map_err(|_| error))?;
+    let input = Input { files: &files, ..input };
+    let shown =
+        |path: &PathBuf| path.strip_prefix(&input.dir).unwrap_or(path).display().to_string();
+    let mut texts = files.iter().filter_map(|path| read(path).ok());
+    Ok(Found {
+        names: files.iter().map(shown).collect(),
+        folder: folder_of(&input),
+        heading: compose::heading(&input).map_err(CliError::from),
+        mentions_targets: texts.any(|text| String::from_utf8_lossy(&text).contains("x-targets")),
+    })
 }
 
 /// The files that the user has named, or else those that Compose would find.
@@ -159,7 +182,7 @@ fn input<'a>(
     })
 }
 
-/// Remembers what it has read. The files may be loaded twice, but a pipe can be read only once.
+/// Remembers which files it has read.
 #[derive(Default)]
 struct Reader {
     known: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
@@ -167,8 +190,7 @@ struct Reader {
 
 impl Reader {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let before = self.known.borrow().get(path).cloned();
-        let bytes = before.map_or_else(|| read(path), Ok)?;
+        let bytes = read(path)?;
         self.known.borrow_mut().insert(path.to_owned(), bytes.clone());
         Ok(bytes)
     }
@@ -182,8 +204,19 @@ fn check_link(dir: &Path, file: &Path) -> io::Result<()> {
     repository::check_inside(dir, file, "name it with --env-file")
 }
 
-/// Reads a file. If it is too large, reads just enough to reject it.
+/// Gives the same bytes each time. The files are loaded several times, but a pipe can be read only
+/// once.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
+    static KNOWN: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
+    let mut known = KNOWN.lock();
+    let key = shoal_tree::normal(&std::path::absolute(path)?);
+    let bytes = known.get(&key).cloned().map_or_else(|| read_anew(path), Ok)?;
+    known.insert(key, bytes.clone());
+    Ok(bytes)
+}
+
+/// Reads a file. If it is too large, reads just enough to reject it.
+fn read_anew(path: &Path) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> = match path.to_str() {
         Some("-") => Box::new(io::stdin()),
         _ => Box::new(std::fs::File::open(path)?),

@@ -32,9 +32,9 @@ mod writers;
 
 pub(super) use deploy::deploy;
 pub(crate) use edit::deploy_edit;
-pub(super) use files::config;
+pub(super) use files::{Found, config, find};
 
-use crate::args::stack::StackCommand;
+use crate::args::stack::{RollbackArgs, StackCommand};
 use crate::client::Client;
 use crate::commands::{filtered, for_each, print, service, tasks};
 use crate::error::{CliError, Result};
@@ -48,7 +48,7 @@ use std::time::SystemTime;
 
 pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<()> {
     match command {
-        StackCommand::Deploy { args, stack } => deploy(client, &args, Some(stack)).await,
+        StackCommand::Deploy { args, stack } => deploy(client, &args, stack).await,
         StackCommand::Config(args) => config(&args),
         StackCommand::Ls { format } => ls(client, format.as_deref()).await,
         StackCommand::Ps { list, no_resolve, stack } => {
@@ -80,7 +80,7 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
             versions::build_log(client, &stack, version).await
         }
         StackCommand::Diff { stack, from, to } => versions::diff(client, &stack, from, to).await,
-        StackCommand::Rollback { to, restore_secrets, include, wait, stack } => {
+        StackCommand::Rollback(RollbackArgs { to, restore_secrets, include, wait, stack }) => {
             versions::roll_back(client, &stack, to, restore_secrets, include, &wait).await
         }
         StackCommand::Allow { flags, backup_secret, stacks } => {

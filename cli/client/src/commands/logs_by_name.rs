@@ -1,0 +1,77 @@
+//! `shoal logs`, whose name may be a container's, a service's, or none for the folder's stack.
+
+use crate::args::container::LogsArgs;
+use crate::args::service;
+use crate::args::stack::HERE;
+use crate::client::Client;
+use crate::commands::container::details;
+use crate::commands::folder::Folder;
+use crate::commands::{logs, service_logs, short_id};
+use crate::error::{CliError, Result};
+use shoal_wire::docker::service::Service;
+
+pub(super) async fn show(machine: &Client, args: LogsArgs, folder: &Folder) -> Result<()> {
+    let name = args.container.as_str();
+    if name == HERE {
+        let (stack, cluster) = (folder.stack()?, folder.cluster(machine)?);
+        if args.details {
+            return Err(CliError::refused("--details needs the name of a service or a container"));
+        }
+        let shown = service_logs::of_stack(&cluster, stack, &args.logs, None);
+        return cluster.attending(shown).await;
+    }
+    let container = machine.attending(is_exact_container(machine, name)).await;
+    if !matches!(container, Ok(Some(true))) {
+        let found = service_named(machine, name, folder).await;
+        match (found, container) {
+            (Ok(Some((cluster, service))), _) => {
+                return cluster.attending(of_service(&cluster, service, args)).await;
+            }
+            (_, Ok(Some(_))) => {}
+            // A daemon that is no manager has no services.
+            (Ok(None) | Err(CliError::Daemon { .. }), Err(error @ CliError::Daemon { .. }))
+            | (Err(error), _) => return Err(error),
+            (Ok(None), _) => {
+                return Err(CliError::Refused(format!("no service `{name}`: see `shoal svc ls`")));
+            }
+        }
+    }
+    machine.attending(logs::logs(machine, args)).await
+}
+
+/// False if a name such as `db` only happens to begin a container's id. `None`: the user is no
+/// admin, and so sees no containers.
+async fn is_exact_container(machine: &Client, name: &str) -> Result<Option<bool>> {
+    if !machine.is_admin().await? {
+        return Ok(None);
+    }
+    let id = details(machine, name).await?.id;
+    Ok(Some(!id.starts_with(name) || name.len() >= short_id(&id).len()))
+}
+
+async fn service_named(
+    machine: &Client,
+    name: &str,
+    folder: &Folder,
+) -> Result<Option<(Client, String)>> {
+    let cluster = folder.cluster(machine)?;
+    let service = cluster.attending(folder.service(&cluster, name)).await?;
+    Ok(service.map(|service| (cluster, service)))
+}
+
+async fn of_service(cluster: &Client, service: String, args: LogsArgs) -> Result<()> {
+    let found: Service = cluster.get(&["services", &service]).json().await?;
+    let LogsArgs { details, logs, .. } = args;
+    let args = service::LogsArgs {
+        logs,
+        grep: None,
+        details,
+        no_task_ids: false,
+        // The output of a terminal is shown only in this form.
+        raw: found.spec.task_template.container_spec.tty,
+        no_trunc: false,
+        no_resolve: false,
+        service,
+    };
+    service_logs::of_service(cluster, args).await
+}
