@@ -257,10 +257,15 @@ impl Client {
 
     /// Whether the daemon is one of 0.1.0, by the feature level that it supports.
     pub(crate) async fn is_old_daemon(&self) -> Result<bool> {
+        self.is_below(level::V0_2).await
+    }
+
+    /// Whether the daemon is too old for a feature level.
+    pub(crate) async fn is_below(&self, level: u32) -> Result<bool> {
         let version: Version = self.get(&["version"]).json().await?;
         let mut levels =
             version.components.iter().filter_map(|part| part.details.get("FeatureLevel"));
-        Ok(levels.any(|text| text.parse::<u32>().is_ok_and(|own| own < level::V0_2)))
+        Ok(levels.any(|text| text.parse::<u32>().is_ok_and(|own| own < level)))
     }
 
     /// The user's highest role in `stack`, or without one in any. A command asks for it rather than

@@ -20,7 +20,8 @@
 //!   release is called.
 //! * `escaping` replaces `eprint!` and `eprintln!`, so that no message sends control characters to
 //!   a terminal.
-//! * `archive` packs and unpacks the user's files.
+//! * `archive` packs and unpacks the user's files, and `checkout` makes them the same on every
+//!   laptop.
 //! * `doctor` checks a daemon and its cluster without changing them, and writes the file for a bug
 //!   report. See docs/reference/doctor.md.
 //! * `machine` sets up servers over ssh, and keeps no state of its own. See
@@ -54,6 +55,7 @@ mod escaping;
 
 mod archive;
 mod args;
+mod checkout;
 mod client;
 mod commands;
 mod connection;

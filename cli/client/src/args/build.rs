@@ -186,4 +186,7 @@ pub(crate) struct BuildArgs {
     /// Secrets by id, from a Compose file.
     #[arg(skip)]
     pub(crate) given_secrets: Vec<(String, Vec<u8>)>,
+    /// For the build of a deployment.
+    #[arg(skip)]
+    pub(crate) filter: Option<crate::checkout::ContextFilter>,
 }

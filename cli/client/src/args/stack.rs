@@ -250,7 +250,7 @@ pub(crate) struct DeployArgs {
     /// Send the bound files at or below this path, although it is outside of the project
     #[arg(long, value_name = "PATH")]
     pub(crate) allow_read: Vec<PathBuf>,
-    /// Rebuild images even if they already exist
+    /// Build images even if they exist, or their sources have not changed
     #[arg(long)]
     pub(crate) build: bool,
     /// Build no image

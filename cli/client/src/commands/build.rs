@@ -4,6 +4,7 @@ use crate::archive::pack::chunks;
 use crate::args::build::BuildArgs;
 use crate::args::image::{PushArgs, TransferArgs};
 use crate::client::{Call, Chunks, Client};
+use crate::commands::build_context::{LocalContext, read_dockerfile, read_input};
 use crate::commands::build_delta::{KeptContext, Upload, with_changes_first};
 use crate::commands::build_parts::{Parts, plans};
 use crate::commands::build_session::Session;
@@ -13,7 +14,7 @@ use crate::commands::{create, print, registry};
 use crate::error::{CliError, Result};
 use crate::render::build_steps::Steps;
 use crate::spec::{parse, resources::bytes};
-use crate::{repository, terminal};
+use crate::terminal;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use flate2::write::GzEncoder;
@@ -22,13 +23,12 @@ use hyper::body::Bytes;
 use serde_json::{Value, json};
 use shoal_model::reference::Reference;
 use shoal_model::stack_images;
-use shoal_tree::local::Root;
-use shoal_tree::{Entry, IgnoreRules, Kind, Packer, is_archive, read_archive};
+use shoal_tree::{Entry, Kind, is_archive, read_archive};
 use shoal_wire::docker::progress::{Aux, Message};
 use shoal_wire::v1::build_plan::WantedBuild;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
 
@@ -396,76 +396,22 @@ fn from_input(args: &BuildArgs) -> Result<Packed> {
     Ok(with_dockerfile(Path::new("Dockerfile"), start, None))
 }
 
-/// The path of the Dockerfile, the folder that its links must stay in, and its content.
-pub(crate) fn read_dockerfile(args: &BuildArgs) -> Result<(PathBuf, Option<PathBuf>, Vec<u8>)> {
-    let dir = Path::new(&args.context);
-    let usual = ["Dockerfile", "dockerfile"].into_iter().find(|name| dir.join(name).exists());
-    let path =
-        args.file.as_ref().map_or_else(|| dir.join(usual.unwrap_or("Dockerfile")), PathBuf::from);
-    let top = match args.file {
-        Some(_) => repository::around(dir, &path).map_err(CliError::file("read", &path))?,
-        None => Some(dir.to_owned()),
-    };
-    let dockerfile = match (&args.dockerfile, args.file.as_deref()) {
-        (Some(text), _) => text.clone().into_bytes(),
-        (_, Some("-")) => read_input(u64::MAX)?,
-        _ => (top.as_ref())
-            .map_or(Ok(()), |top| {
-                repository::check_inside(top, &path, "name its target with --file")
-            })
-            .and_then(|()| std::fs::read(&path))
-            .map_err(CliError::file("read", &path))?,
-    };
-    Ok((path, top, dockerfile))
-}
-
 fn from_directory(args: &BuildArgs) -> Result<Packed> {
-    let dir = Path::new(&args.context);
-    let root = Root::open(dir).map_err(CliError::file("open the context", dir))?;
-    let (path, top, dockerfile) = read_dockerfile(args)?;
-    let beside = top.unwrap_or_else(|| Path::new(".").join(&path).with_file_name(""));
-    let places = [
-        (beside.as_path(), path.with_added_extension("dockerignore")),
-        (dir, dir.join(".dockerignore")),
-    ];
-    let read = |(top, path): &(&Path, PathBuf)| {
-        repository::check_inside(top, path, "replace it with a copy")
-            .and_then(|()| std::fs::read_to_string(path))
-            .and_then(|text| IgnoreRules::parse(&text))
-            .map_err(CliError::file("read", path))
-    };
-    let rules = places.iter().find(|(_, path)| path.exists()).map(read).transpose()?;
-    Ok(with_dockerfile(&path, dockerfile, Some((root, rules.unwrap_or_default()))))
+    let context = LocalContext::open(args)?;
+    Ok(with_dockerfile(&context.dockerfile_path.clone(), context.dockerfile.clone(), Some(context)))
 }
 
 /// The daemon removes a Dockerfile with this prefix from the context once it has read it.
-fn with_dockerfile(path: &Path, dockerfile: Vec<u8>, files: Option<(Root, IgnoreRules)>) -> Packed {
+fn with_dockerfile(path: &Path, dockerfile: Vec<u8>, files: Option<LocalContext>) -> Packed {
     let name = format!(".dockerfile.{}", path.file_name().unwrap_or_default().display());
     let entry =
         Entry { size: dockerfile.len() as u64, ..Entry::new(name.as_str(), Kind::File, 0o600) };
     let tar = chunks(move |sink| {
-        if let Some((root, rules)) = files {
-            let mut packer = Packer::new(&mut *sink);
-            rules.walk(&root.top()?, &mut |path, node| {
-                packer.add(path, node).map_err(|err| {
-                    io::Error::other(format!(
-                        "failed to send `{}`: {err}",
-                        String::from_utf8_lossy(path)
-                    ))
-                })
-            })?;
+        if let Some(context) = files {
+            context.pack(&mut *sink)?;
         }
         // Last, so that a context that broke off is never built.
         sink(entry, &mut dockerfile.as_slice())
     });
     (Some(name), tar)
-}
-
-fn read_input(bytes_max: u64) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    io::stdin()
-        .take(bytes_max)
-        .read_to_end(&mut bytes)
-        .map_err(CliError::io("read from standard input"))?;
-    Ok(bytes)
 }

@@ -7,6 +7,7 @@ pub(crate) mod authority;
 mod backup;
 mod bookmark;
 mod build;
+mod build_context;
 mod build_delta;
 mod build_parts;
 mod build_session;

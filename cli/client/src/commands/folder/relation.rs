@@ -28,7 +28,7 @@ impl Relation {
             Command::Context(_)
             | Command::Logout(_)
             | Command::Version(_)
-            | Command::System(SystemCommand::DialStdio { .. })
+            | Command::System(SystemCommand::DialStdio)
             | Command::Machine(MachineCommand::Init(_))
             | Command::User(UserCommand::Login(_)) => Self::None,
             Command::Stack(StackCommand::Config(args)) if args.schema => Self::None,
@@ -65,6 +65,12 @@ pub(super) fn stack(command: &mut Command) -> Option<&mut String> {
 
 fn of_stack_command(command: &mut StackCommand) -> Option<&mut String> {
     match command {
+        // It may be a version, which only the cluster can tell.
+        StackCommand::BuildLog { stack, .. } | StackCommand::Diff { stack, .. }
+            if stack.parse::<u64>().is_ok() =>
+        {
+            None
+        }
         StackCommand::Deploy { stack, .. }
         | StackCommand::Ps { stack, .. }
         | StackCommand::Services { stack, .. }

@@ -3,7 +3,7 @@
 
 use crate::args::build::BuildArgs;
 use crate::client::Client;
-use crate::commands::build::read_dockerfile;
+use crate::commands::build_context::read_dockerfile;
 use crate::commands::build_parts::query;
 use shoal_wire::docker::image::{ImageInspect, ImageSummary};
 use shoal_wire::v1::build_plan::BuildPlan;

@@ -4,8 +4,10 @@
 use super::base_images;
 use super::board::Board;
 use super::build_log::BuildLog;
+use super::files::Loaded;
 use super::images::{arguments, exists, in_use};
 use super::objects::warn;
+use super::sources::Sources;
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
 use crate::commands::build::{build_observed, check_images};
@@ -21,6 +23,7 @@ use shoal_model::release::BUILD_LOG_BYTES_MAX;
 use shoal_wire::docker::mount::MountType;
 use shoal_wire::docker::progress::{Message, StepEvent};
 use shoal_wire::docker::service as docker;
+use shoal_wire::docker::system::Version;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::v1::build_plan::{BuildPlan, ImageUser, WantedBuild};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,17 +38,21 @@ pub(super) struct DueBuild {
     /// Where the first of them is declared.
     place: String,
     /// The images of those services. The build's tags include them.
-    images: Vec<String>,
+    pub(super) images: Vec<String>,
     pub(super) build: Build,
     plan: BuildPlan,
+    /// The platforms of the result, also if the plan leaves them to the manager.
+    platforms: BTreeSet<String>,
+    pub(super) sources: Sources,
 }
 
 /// The builds that this deployment needs.
 pub(super) async fn due(
     client: &Client,
     args: &DeployArgs,
-    services: &[Service],
+    loaded: &Loaded,
 ) -> Result<Vec<DueBuild>> {
+    let services = &loaded.stack.services;
     let existing = existing(client, args, services).await;
     let mut due = Vec::<DueBuild>::new();
     let mut skipped = BTreeSet::new();
@@ -76,6 +83,8 @@ pub(super) async fn due(
                     images: vec![image],
                     build: wanted.clone(),
                     plan: BuildPlan::default(),
+                    platforms: BTreeSet::new(),
+                    sources: Sources::default(),
                 });
             }
         }
@@ -85,9 +94,20 @@ pub(super) async fn due(
             "Image {image} exists, so it is not built: add --build to build it from today's code"
         );
     }
+    if !due.is_empty() {
+        add_plans(client, &mut due, loaded).await?;
+    }
+    Ok(due)
+}
+
+/// Finds out where each build runs, and what goes into it.
+async fn add_plans(client: &Client, due: &mut [DueBuild], loaded: &Loaded) -> Result<()> {
+    let services = &loaded.stack.services;
     let all = due.iter().map(|build| wanted(build, services)).collect();
     let coming: Vec<_> = due.iter().flat_map(|due| due.build.tags.iter().cloned()).collect();
-    for (build, mut plan) in due.iter_mut().zip(plans(client, all).await?) {
+    let (first_plans, manager) =
+        tokio::try_join!(plans(client, all), client.get(&["version"]).json::<Version>())?;
+    for (build, mut plan) in due.iter_mut().zip(first_plans) {
         if !base_images::are_on_builders(client, &arguments(&build.build), &plan, &coming).await {
             let staying = WantedBuild { may_move: false, ..wanted(build, services) };
             plan = plans(client, vec![staying]).await?.pop().unwrap_or_default();
@@ -95,9 +115,28 @@ pub(super) async fn due(
         for warning in &plan.warnings {
             warn(format!("image {}: {warning}", build.images.join(", ")));
         }
+        build.platforms = plan.parts.iter().map(|part| part.platform.clone()).collect();
+        if build.platforms.is_empty() {
+            build.platforms.insert(format!("{}/{}", manager.os, manager.arch));
+        }
+        build.sources = Sources::of(&build.build, &build.platforms, loaded);
         build.plan = plan;
     }
-    Ok(due)
+    Ok(())
+}
+
+/// The stamps of the images that the builds have given to `services`. A build gets none if somebody
+/// has edited its files meanwhile.
+pub(super) fn stamps(due: &[DueBuild], loaded: &Loaded, services: &[Service]) -> BTreeSet<String> {
+    let mut stamps = BTreeSet::new();
+    for DueBuild { images, build, platforms, sources, .. } in due {
+        if Sources::of(build, platforms, loaded).digest == sources.digest {
+            let users = services.iter().filter(|it| images.iter().any(|image| image == it.image()));
+            let pinned = users.map(|service| &service.spec.task_template.container_spec.image);
+            stamps.extend(pinned.filter_map(|image| sources.stamp(image)));
+        }
+    }
+    stamps
 }
 
 /// What the leader needs to choose the platforms of a build.
@@ -212,9 +251,10 @@ pub(super) async fn run(
     let mut logs = String::new();
     let asks_for_log = variable("BUILDKIT_PROGRESS").is_some_and(|style| style == "plain");
     let is_verbose = args.verbose || (asks_for_log && !args.wait.quiet);
-    for (DueBuild { place, images, build, plan }, earlier) in due.iter().zip(earlier) {
+    for (DueBuild { place, images, build, plan, sources, .. }, earlier) in due.iter().zip(earlier) {
         let names = images.join(", ");
         let mut arguments = arguments(build);
+        arguments.filter.clone_from(&sources.filter);
         arguments.cache_from.extend(earlier);
         if !plan.parts.is_empty() {
             arguments.platform = plan.parts.iter().map(|part| part.platform.clone()).collect();
@@ -241,6 +281,10 @@ pub(super) async fn run(
                     why += &format!(
                         "\nThis was the build{title}. To keep a service on one kind of node, give it a `platform`."
                     );
+                }
+                let lacks_git = sources.filter.as_ref().is_some_and(|filter| filter.omits_git);
+                if lacks_git && log.whole().contains("git") {
+                    why += "\nIf the build needs `.git`, add the line `!.git` to .dockerignore.";
                 }
                 failed(place, &names, &why)
             })?);

@@ -4,10 +4,11 @@
 use super::builds::DueBuild;
 use super::existing_data::BackupAnswer;
 use super::files::{self, Loaded};
+use super::kept_images::Kept;
 use super::objects::warn;
-use super::{builds, exposure, image_names, images, readiness, release, rights, summary, watch};
+use super::{builds, image_names, images, kept_images, readiness, release, rights, summary, watch};
 use super::{existing_data, from_docker, writers};
-use crate::args::stack::DeployArgs;
+use crate::args::stack::{DeployArgs, Resolve};
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
 use crate::error::{CliError, Result};
@@ -15,6 +16,7 @@ use crate::spec::parse;
 use crate::wait::retry;
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
 use shoal_compose::{Condition, Service, Stack};
+use shoal_model::level;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::Dialect;
 use shoal_model::traefik::label_key;
@@ -24,6 +26,7 @@ use shoal_wire::v1::stack::{
     self as wire, CONTENT, ContentQuery, DEPLOY, Dependency, DependencyCondition, DeployOptions,
     DeployRequest, Deployed, StackNetwork, StackSecret, StackService, StackVersion,
 };
+use std::collections::BTreeSet;
 
 pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: String) -> Result<()> {
     let lifetime = args.expires.as_deref().map(|text| parse::lifetime("--expires", text));
@@ -76,15 +79,18 @@ async fn carry_out(
     image_names::adapt(client, &mut loaded.stack, args.no_build).await?;
     // The version is read before the builds, so that a deployment that overtakes this one meanwhile
     // is not overwritten.
-    let (before, present, due, on_nodes) = tokio::try_join!(
-        newest_version(client, &name),
+    let (mut versions, present, mut due, on_nodes) = tokio::try_join!(
+        kept_versions(client, &name),
         client.get(&["services"]).json::<Vec<docker::Service>>(),
-        builds::due(client, args, &loaded.stack.services),
+        builds::due(client, args, &loaded),
         existing_data::on_nodes(client, args, &loaded),
     )?;
-    exposure::warnings(due.iter().map(|due| &due.build), &loaded.private_files)
-        .iter()
-        .for_each(warn);
+    let stamps =
+        keep_images(client, args, &mut loaded.stack, &mut due, &present, &versions).await?;
+    for note in BTreeSet::from_iter(due.iter().flat_map(|due| &due.sources.notes)) {
+        eprintln!("{note}");
+    }
+    let before = versions.pop();
     let follows = before.as_ref().map(|version| version.deployment_id.clone()).unwrap_or_default();
     let plan = || {
         let options = DeployOptions { plan: true, ..options.clone() };
@@ -92,13 +98,63 @@ async fn carry_out(
         Ok(DeployRequest { follows: follows.clone(), options, ..objects })
     };
     let backups = existing_data::ask_early(client, args, &name, &on_nodes, plan).await?;
-    let mut draft = Draft { args, loaded: &loaded, options, present, follows, backups };
+    let mut draft = Draft { args, loaded: &loaded, options, present, follows, stamps, backups };
     let mut deployed = draft.hand_over(client, due).await?;
     drop_repeated(&mut deployed.warnings, &loaded.stack.warnings);
     images::name_unbuilt(&mut deployed.services);
     let outcome = summary::Outcome::of(&deployed, before.map(|version| version.version));
     watch::report(client, &name, deployed, &args.wait).await?;
     summary::show(client, &name, &outcome, &args.wait).await
+}
+
+/// Takes the builds whose results run already out of `due`, and returns the stamps of those images.
+async fn keep_images(
+    client: &Client,
+    args: &DeployArgs,
+    stack: &mut Stack,
+    due: &mut Vec<DueBuild>,
+    present: &[docker::Service],
+    versions: &[StackVersion],
+) -> Result<BTreeSet<String>> {
+    if args.build {
+        return Ok(BTreeSet::new());
+    }
+    let mut kept = kept_images::find(client, stack, due, present, versions).await;
+    // A stamp is only the word of whoever has deployed. So a deployer's image stays only in
+    // services that an admin leaves as they are, and never gets more rights.
+    if kept.iter().any(Kept::is_anothers) && client.is_admin().await? {
+        let mut trial = stack.clone();
+        kept.iter().for_each(|kept| kept.apply(&mut trial));
+        let same = unchanged(client, trial, present, versions).await.unwrap_or_default();
+        kept.retain(|it| {
+            !it.is_anothers() || it.running.iter().all(|spec| same.contains(&spec.name))
+        });
+    }
+    kept_images::drop_entangled(&mut kept, due);
+    kept.iter().for_each(|kept| kept.apply(stack));
+    let stamps = kept.iter().flat_map(Kept::stamps).collect();
+    let names = Vec::from_iter(kept.iter().flat_map(|kept| kept.build.images.clone()));
+    if !names.is_empty() && !args.wait.quiet {
+        eprintln!("The sources of {} have not changed; --build builds anyway", names.join(", "));
+    }
+    due.retain(|build| !build.images.iter().any(|image| names.contains(image)));
+    Ok(stamps)
+}
+
+/// The services that the leader would leave as they are, if no image were new.
+async fn unchanged(
+    client: &Client,
+    mut stack: Stack,
+    present: &[docker::Service],
+    versions: &[StackVersion],
+) -> Result<Vec<String>> {
+    let built = images::Built::default();
+    images::pin_all(client, Resolve::Never, &mut stack.services, present, &built, |_| None).await?;
+    let follows = versions.last().map(|it| it.deployment_id.clone()).unwrap_or_default();
+    let options = DeployOptions { plan: true, ..DeployOptions::default() };
+    let name = stack.name.clone();
+    let plan = DeployRequest { follows, options, ..request(stack, false)? };
+    Ok(send(client, &name, plan).await?.unchanged)
 }
 
 /// A version that the leader does not have yet.
@@ -111,6 +167,8 @@ struct Draft<'a> {
     /// The stack's newest deployment when the command began. The leader takes only one successor of
     /// it, so sending the version again never commits it twice.
     follows: String,
+    /// Those of the images that are not built again.
+    stamps: BTreeSet<String>,
     backups: BackupAnswer,
 }
 
@@ -118,7 +176,6 @@ impl Draft<'_> {
     /// Builds and commits through one manager, because that one has the images. If it is lost, the
     /// next one builds.
     async fn hand_over(&mut self, client: &Client, mut due: Vec<DueBuild>) -> Result<Deployed> {
-        let stack = &self.loaded.stack;
         loop {
             let manager = client.of_one_manager().await?;
             let request = self.build(&manager, &due).await;
@@ -136,7 +193,7 @@ impl Draft<'_> {
             eprintln!(
                 "The manager was lost before it had committed the stack, so this begins again"
             );
-            due = builds::due(client, self.args, &stack.services).await?;
+            due = builds::due(client, self.args, self.loaded).await?;
         }
     }
 
@@ -157,7 +214,7 @@ impl Draft<'_> {
         let args = self.args;
         let options = self.options.clone();
         // A plan runs nothing that a stranger's repository can configure, and so no `git status`.
-        let (release, build_log) = if options.plan {
+        let (mut release, build_log): (wire::Release, _) = if options.plan {
             print(&builds::plan(due))?;
             builds::warn_of_missing_images(client, due).await;
             Default::default()
@@ -180,6 +237,10 @@ impl Draft<'_> {
         let services = &mut stack.services;
         images::pin_all(client, args.resolve_image, services, &self.present, &built, credentials)
             .await?;
+        if !options.plan {
+            let new = builds::stamps(due, self.loaded, &stack.services);
+            release.stamps = new.union(&self.stamps).cloned().collect();
+        }
         let objects = request(stack, args.with_registry_auth)?;
         let follows = self.follows.clone();
         let file = self.loaded.file.clone();
@@ -189,7 +250,7 @@ impl Draft<'_> {
     /// In place of an answer that was lost: the stack's new version, if it has one with this file.
     async fn committed(&self, client: &Client) -> Result<Option<Deployed>> {
         let name = self.loaded.stack.name.as_str();
-        let newest = newest_version(client, name).await?;
+        let newest = kept_versions(client, name).await?.pop();
         let Some(newest) = newest.filter(|newest| newest.deployment_id != self.follows) else {
             return Ok(None);
         };
@@ -200,25 +261,27 @@ impl Draft<'_> {
     }
 }
 
-/// `None` if the stack has none yet.
-async fn newest_version(client: &Client, stack: &str) -> Result<Option<StackVersion>> {
+/// The newest is the last. A new stack has none.
+async fn kept_versions(client: &Client, stack: &str) -> Result<Vec<StackVersion>> {
     match watch::status(client, stack).await {
-        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Ok(None),
-        status => Ok(status?.versions.pop()),
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Ok(Vec::new()),
+        status => Ok(status?.versions),
     }
 }
 
-/// A manager of 0.1.0 refuses the fields that it does not know, so it gets a version without a
-/// name.
+/// An older manager refuses the fields that it does not know, so it gets a version without them.
 async fn send(client: &Client, name: &str, mut request: DeployRequest) -> Result<Deployed> {
     let answer = client.v1(&DEPLOY, &[name]).body(&request).send().await;
     let is_refused =
         matches!(answer, Err(CliError::Daemon { code: ErrorCode::InvalidArgument, .. }));
-    if !is_refused || !client.is_old_daemon().await.unwrap_or(false) {
+    if !is_refused || !client.is_below(level::V0_3).await.unwrap_or(false) {
         return answer;
     }
-    request.release = Default::default();
-    request.build_log.clear();
+    request.release.stamps.clear();
+    if client.is_old_daemon().await? {
+        request.release = Default::default();
+        request.build_log.clear();
+    }
     client.v1(&DEPLOY, &[name]).body(&request).send().await
 }
 

@@ -1,48 +1,59 @@
-//! Finds the secrets and env files that a build could copy into its image, and so onto the disks of
-//! the nodes.
+//! Keeps out of a build's context what is no part of the commit: git's own files, and the secrets
+//! and env files that git lacks. `COPY . .` would put them into the image, and so onto the disks of
+//! the nodes, and each laptop would build another image.
 
-use crate::repository;
-use shoal_compose::Build;
-use shoal_tree::IgnoreRules;
-use std::collections::BTreeSet;
+use super::files::Loaded;
+use crate::checkout::ContextFilter;
+use crate::commands::build_context::LocalContext;
+use shoal_model::stack::Dialect;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// A warning for each of the `private` files that is in the context of one of the builds, and is
-/// not excluded there.
-pub(super) fn warnings<'a>(
-    builds: impl Iterator<Item = &'a Build>,
-    private: &BTreeSet<PathBuf>,
-) -> BTreeSet<String> {
-    let existing = private.iter().filter(|path| path.is_file());
-    let files: Vec<_> = existing.filter_map(|path| path.canonicalize().ok()).collect();
-    builds.filter_map(|build| of_build(build, &files)).flatten().collect()
-}
-
-/// `None` if the context is remote, or if it or its rules can't be read, which the build reports.
-fn of_build(build: &Build, files: &[PathBuf]) -> Option<Vec<String>> {
-    let context = Path::new(&build.context).canonicalize().ok()?;
-    let dockerfile = build.file.as_ref().map_or_else(|| context.join("Dockerfile"), PathBuf::from);
-    let own = dockerfile.with_added_extension("dockerignore");
-    let ignore_file = if own.is_file() { own } else { context.join(".dockerignore") };
-    let rules = read_rules(&ignore_file)?;
-    let inside = files.iter().filter_map(|file| file.strip_prefix(&context).ok());
-    let sent = inside.filter(|path| !rules.excludes(path.as_os_str().as_bytes()).unwrap_or(false));
-    let warning = |path: &Path| {
-        format!(
-            "`{path}` is a secret or an env file, and lies in a build's context, so `COPY . .` puts \
-             it into the image and onto the nodes' disks: add the line `{path}` to {}",
-            ignore_file.display(),
-            path = path.display(),
-        )
+/// How to send the context, and the lines that tell the user about it. What the Dockerfile or an
+/// exception in `.dockerignore` names is sent. So is everything in Swarm's dialect, where a stack
+/// may always have relied on it.
+pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter, Vec<String>) {
+    let dockerfile = String::from_utf8_lossy(&context.dockerfile);
+    let lines = dockerfile.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let is_border = |letter: char| !letter.is_alphanumeric() && !"._-".contains(letter);
+    let words = Vec::from_iter(lines.flat_map(|line| line.split(is_border)));
+    let patterns = context.rules.patterns();
+    let is_excepted = |path: &Path| patterns.contains(&format!("!{}", path.display()));
+    let is_wanted = |path: &Path| {
+        let name = path.file_name().unwrap_or_default();
+        loaded.stack.dialect == Dialect::Swarm
+            || is_excepted(path)
+            || words.iter().any(|word| name == *word)
     };
-    Some(sent.map(warning).collect())
-}
-
-fn read_rules(path: &Path) -> Option<IgnoreRules> {
-    if !path.is_file() {
-        return Some(IgnoreRules::default());
+    let omits_git = !is_wanted(Path::new(".git")) && !words.contains(&"git");
+    let checkout = loaded.paths.checkout.clone();
+    let (mut left_out, mut notes) = (Vec::new(), Vec::new());
+    let existing = loaded.private_files.iter().filter(|path| path.is_file());
+    for file in existing.filter_map(|path| path.canonicalize().ok()) {
+        let Ok(path) = file.strip_prefix(&context.dir) else { continue };
+        if is_excepted(path) || context.rules.excludes(path.as_os_str().as_bytes()).unwrap_or(false)
+        {
+            continue;
+        }
+        let (name, rules) = (path.display(), context.rules_path.display());
+        if is_wanted(path) || checkout.tracks(&file) {
+            notes.push(format!(
+                "WARNING: `{name}` is a secret or an env file, and lies in a build's context, so \
+                 `COPY . .` puts it into the image and onto the nodes' disks: add the line `{name}` \
+                 to {rules}"
+            ));
+        } else {
+            left_out.push(path.to_owned());
+        }
     }
-    repository::check_inside(path.parent()?, path, "replace it with a copy").ok()?;
-    IgnoreRules::parse(&std::fs::read_to_string(path).ok()?).ok()
+    if let Some(first) = left_out.first() {
+        let names = Vec::from_iter(left_out.iter().map(|path| format!("`{}`", path.display())));
+        notes.push(format!(
+            "The build does not get {}. If it needs such a file, add a line like `!{}` to {}",
+            names.join(", "),
+            first.display(),
+            context.rules_path.display()
+        ));
+    }
+    (ContextFilter { checkout, left_out, omits_git }, notes)
 }

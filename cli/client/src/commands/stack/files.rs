@@ -25,9 +25,7 @@ pub(super) struct Loaded {
     pub(super) stack: Stack,
     /// The resolved file, without the data of secrets.
     pub(super) file: String,
-    /// The Compose files, as messages show them.
-    pub(super) names: Vec<String>,
-    /// The folder of the first of them.
+    /// The folder of the first Compose file.
     pub(super) folder: PathBuf,
     /// The files outside of that folder that were read because the Compose files name them.
     pub(super) foreign_files: BTreeSet<PathBuf>,
@@ -56,12 +54,9 @@ pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> R
     let mut foreign_files: BTreeSet<_> =
         reader.known.borrow().keys().map(|path| real(path)).collect();
     foreign_files.retain(|path| !path.starts_with(&folder) && !named.contains(path));
-    let shown =
-        |path: &PathBuf| path.strip_prefix(&input.dir).unwrap_or(path).display().to_string();
-    let names = files.iter().map(shown).collect();
     let file = project.to_yaml_without_secrets();
     let private_files = project.private_files();
-    Ok(Loaded { stack, file, names, folder, foreign_files, private_files, paths })
+    Ok(Loaded { stack, file, folder, foreign_files, private_files, paths })
 }
 
 /// What the cluster says about the stack, which need not exist.

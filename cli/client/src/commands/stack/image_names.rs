@@ -4,11 +4,12 @@
 //! under any stack's name.
 
 use super::images::exists;
+use super::objects;
 use crate::client::Client;
 use crate::commands::build::name_in_stack;
 use crate::error::Result;
 use futures_util::future::join_all;
-use shoal_compose::{LABEL_IMAGE, Stack};
+use shoal_compose::{LABEL_IMAGE, Pull, Service, Stack};
 use shoal_model::reference::Reference;
 use shoal_wire::docker::mount::MountType;
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ type Names = BTreeMap<Reference, String>;
 /// stack before.
 pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) -> Result<()> {
     let builds = stack.services.iter().any(|service| service.build.is_some());
+    build_where_renamed(client, stack).await?;
     if !builds || client.is_admin().await? {
         return Ok(());
     }
@@ -29,6 +31,26 @@ pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) ->
         names = names.into_iter().zip(found).filter_map(|(name, is)| is.then_some(name)).collect();
     }
     rename(stack, &names);
+    Ok(())
+}
+
+/// An image with a name is built only if it is missing. But if somebody with another role has built
+/// the one that runs, the user's own name may still stand for older code.
+async fn build_where_renamed(client: &Client, stack: &mut Stack) -> Result<()> {
+    let is_optional = |service: &Service| service.build.is_some() && service.pull.is_none();
+    if !stack.services.iter().any(is_optional) {
+        return Ok(());
+    }
+    let (present, is_admin) =
+        tokio::try_join!(objects::services(client, &stack.name), client.is_admin())?;
+    for service in stack.services.iter_mut().filter(|service| is_optional(service)) {
+        let written = service.image().to_owned();
+        let other =
+            if is_admin { name_in_stack(&stack.name, &written).ok() } else { Some(written) };
+        if present.iter().any(|running| running.spec.labels.get(LABEL_IMAGE) == other.as_ref()) {
+            service.pull = Some(Pull::Build);
+        }
+    }
     Ok(())
 }
 
@@ -67,7 +89,7 @@ fn rename(stack: &mut Stack, names: &Names) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_compose::{Build, Service};
+    use shoal_compose::Build;
     use shoal_wire::docker::service::ServiceSpec;
 
     fn service(image: &str, is_built: bool) -> Service {

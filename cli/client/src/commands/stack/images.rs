@@ -47,7 +47,7 @@ pub(super) async fn in_use(
     running.filter(|running| named.as_ref().is_none_or(|named| named == running))
 }
 
-async fn local_id(client: &Client, image: &str) -> Option<String> {
+pub(super) async fn local_id(client: &Client, image: &str) -> Option<String> {
     let found = client.get(&["images", image, "json"]).json::<ImageInspect>().await;
     found.ok().map(|image| image.id)
 }

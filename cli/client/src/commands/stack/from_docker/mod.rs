@@ -75,8 +75,7 @@ pub(super) async fn move_in(
     nodes.take_secrets(&plan).await?;
     // The deployment then finds these at hand, and the application is not down for them.
     loaded.paths.send(client, &mut loaded.stack.clone()).await?;
-    builds::run(client, &args, &builds::due(client, &args, &loaded.stack.services).await?, &[])
-        .await?;
+    builds::run(client, &args, &builds::due(client, &args, &loaded).await?, &[]).await?;
     let moving = async {
         let taking = take_data(&nodes, &args, &mut loaded, &plan.data, &accepted, &volumes);
         until_interrupted(taking).await?;

@@ -9,6 +9,7 @@ mod survey;
 
 use super::objects::warn;
 use crate::args::stack::DeployArgs;
+use crate::checkout::Checkout;
 use crate::client::Client;
 use crate::commands::prune::confirm;
 use crate::error::{CliError, Result};
@@ -22,11 +23,13 @@ use shoal_wire::v1::stack::{Dialect, StackBasis};
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
+use std::sync::Arc;
 use survey::{Found, Survey};
 
 /// What the paths of a project have become.
 #[derive(Clone, Default)]
 pub(super) struct Paths {
+    pub(super) checkout: Arc<Checkout>,
     parcels: Vec<Parcel>,
     /// Each path that travels, by its image. Only a move from Docker has them.
     pub(super) sent: BTreeMap<String, SentPath>,
@@ -50,6 +53,8 @@ impl Paths {
         args: &DeployArgs,
     ) -> Result<Self> {
         let bound = project.bound_paths();
+        let checkout = Arc::new(Checkout::of(folder, project.first_file()));
+        let paths = Self { checkout, ..Self::default() };
         if !project.travels(basis) {
             if let Some(BoundPath { name, local, place, .. }) = bound.last() {
                 warn(escaped(&format!(
@@ -59,7 +64,7 @@ impl Paths {
                     local.display()
                 )));
             }
-            return Ok(Self::default());
+            return Ok(paths);
         }
         let mut sorting = Sorting {
             project,
@@ -70,7 +75,7 @@ impl Paths {
             bound: &bound,
             stated: project.stated_kinds(),
             settled: BTreeMap::new(),
-            paths: Self::default(),
+            paths,
         };
         for name in sorting.stated.keys().filter(|name| !folder.join(name).exists()) {
             if bound.iter().all(|path| path.name != *name) {
@@ -205,7 +210,7 @@ impl Sorting<'_, '_> {
                 &format!("write `x-paths: {{{name}: files}}`, or `data` or `host`"),
             )?;
         }
-        let parcel = Parcel::pack(self.stack, name, survey, before)?;
+        let parcel = Parcel::pack(self.stack, name, survey, &self.paths.checkout, before)?;
         let source = PathSource::Files(parcel.image.clone());
         let is_news = before != Some(&source);
         let is_emptied = is_news && before.is_some() && survey.found == Found::Placeholders;

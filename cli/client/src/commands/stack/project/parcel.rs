@@ -1,6 +1,7 @@
 //! The files of one path on their way to the cluster.
 
 use super::survey::Survey;
+use crate::checkout::Checkout;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use futures_util::{StreamExt as _, stream};
@@ -9,7 +10,7 @@ use shoal_compose::PathSource;
 use shoal_model::hash::sha256;
 use shoal_model::project_files::{CONTENT, repository};
 use shoal_tree::local::Node;
-use shoal_tree::{Entry, Kind, TarWriter, TreeNode as _, join};
+use shoal_tree::{Entry, TarWriter, TreeNode as _, join, path_of};
 use shoal_wire::v1::stack::{FilesQuery, UPLOAD_FILES};
 use std::io::{self, BufReader};
 
@@ -33,9 +34,10 @@ impl Parcel {
         stack: &str,
         path: &str,
         survey: &Survey,
+        checkout: &Checkout,
         before: Option<&PathSource>,
     ) -> Result<Self> {
-        let archive = archive(survey).map_err(CliError::file("pack", &survey.real))?;
+        let archive = archive(survey, checkout).map_err(CliError::file("pack", &survey.real))?;
         let tag = sha256(&archive).hex()[..TAG_DIGITS].to_owned();
         let name = format!("{}:{tag}", repository(stack, path));
         let image = match before {
@@ -64,7 +66,7 @@ impl Parcel {
 }
 
 /// It has only names, modes and content, so each checkout of a commit gives the same bytes.
-fn archive(survey: &Survey) -> io::Result<Vec<u8>> {
+fn archive(survey: &Survey, checkout: &Checkout) -> io::Result<Vec<u8>> {
     if let Some(err) = &survey.failure {
         return Err(io::Error::new(err.kind(), err.to_string()));
     }
@@ -75,8 +77,7 @@ fn archive(survey: &Survey) -> io::Result<Vec<u8>> {
             return Ok(false);
         }
         let (Entry { kind, mode, link, size, .. }, file) = node.entry(path)?;
-        // Only macOS gives a link a mode of its own.
-        let mode = if kind == Kind::Symlink { 0o777 } else { mode & 0o1777 };
+        let mode = checkout.mode(&survey.real.join(path_of(path)), kind, mode & 0o1777);
         let entry = Entry { link, size, ..Entry::new(join(CONTENT.as_bytes(), path), kind, mode) };
         match file {
             Some(mut file) => {

@@ -1,5 +1,6 @@
 //! Looks at a bound path on this machine. No link in a folder is followed.
 
+use crate::checkout::git;
 use crate::error::{CliError, Result};
 use crate::render::human;
 use shoal_compose::BoundPath;
@@ -10,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 /// Files that only keep a folder in git, or say what it is for.
 const PLACEHOLDERS: [&str; 8] = [
@@ -178,12 +178,7 @@ fn is_database(name: &OsStr, file: &Node) -> bool {
 
 /// The files that git tracks at `name` in `dir`, relative to `dir`. Without git there are none.
 fn tracked(dir: &Path, name: &OsStr) -> BTreeSet<Vec<u8>> {
-    let mut command = Command::new("git");
-    // This runs for a plan too. A listing starts no program that a repository can configure, apart
-    // from a monitor and the fetch of a missing object.
-    command.env("GIT_ALLOW_PROTOCOL", "none").env("GIT_NO_LAZY_FETCH", "1");
-    command.args(["--literal-pathspecs", "-c", "core.fsmonitor=", "ls-files", "-z", "--"]);
-    let output = command.arg(name).current_dir(dir).stdin(Stdio::null()).output();
-    let listing = output.map(|output| output.stdout).unwrap_or_default();
+    let words = ["--literal-pathspecs", "ls-files", "-z", "--"].map(OsStr::new);
+    let listing = git(dir, &[&words[..], &[name]].concat());
     listing.split(|byte| *byte == 0).filter(|path| !path.is_empty()).map(<[u8]>::to_vec).collect()
 }

@@ -1,0 +1,108 @@
+//! Takes out of a project's files what differs between two checkouts of one commit.
+
+use shoal_tree::{Kind, path_of};
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+
+/// What git knows about the files around a Compose file. Without git, no file is tracked.
+#[derive(Debug, Default)]
+pub(crate) struct Checkout {
+    /// The real paths of the tracked files, and of the folders above them.
+    tracked: BTreeSet<PathBuf>,
+    /// The mode that a new file gets here, as the Compose file shows.
+    usual_mode: u32,
+}
+
+impl Checkout {
+    /// `folder` is the real path of the folder that has `compose_file`.
+    pub(crate) fn of(folder: &Path, compose_file: &Path) -> Self {
+        let listing = git(folder, &["ls-files", "-z", "--recurse-submodules", "--", ":/"]);
+        let mut tracked = BTreeSet::new();
+        for name in listing.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+            let path = shoal_tree::normal(&folder.join(path_of(name)));
+            tracked.extend(path.ancestors().map(Path::to_owned));
+        }
+        let file = compose_file.metadata().ok().filter(std::fs::Metadata::is_file);
+        Self { tracked, usual_mode: file.map_or(0o644, |file| file.mode() & 0o666) }
+    }
+
+    pub(crate) fn tracks(&self, path: &Path) -> bool {
+        self.tracked.contains(path)
+    }
+
+    /// The mode that the file would have under the umask 022. One that somebody has chosen stays,
+    /// and a file that git lacks, such as a key, never gets more readers.
+    pub(crate) fn mode(&self, path: &Path, kind: Kind, mode: u32) -> u32 {
+        let own = match kind {
+            // Only macOS gives a link a mode of its own.
+            Kind::Symlink => return 0o777,
+            // Folders inherit the setgid bit.
+            Kind::Directory => mode & !0o2000,
+            _ => mode,
+        };
+        let (usual, standard) = match own & 0o100 {
+            0 => (self.usual_mode, 0o644),
+            _ => (self.usual_mode | ((self.usual_mode & 0o444) >> 2), 0o755),
+        };
+        match (own == usual, self.tracks(path)) {
+            (true, true) => standard,
+            (true, false) => own & standard,
+            (false, _) => own,
+        }
+    }
+}
+
+/// The output of a command of git that only lists something. It is empty if that fails.
+pub(crate) fn git(dir: &Path, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Vec<u8> {
+    let mut command = Command::new("git");
+    // This runs for a plan too. A listing starts no program that a repository can configure, apart
+    // from a monitor and the fetch of a missing object. So the repository may have any owner.
+    command.env("GIT_ALLOW_PROTOCOL", "none").env("GIT_NO_LAZY_FETCH", "1");
+    command.args(["-c", "core.fsmonitor=", "-c", "safe.directory=*"]).args(arguments);
+    let output = command.current_dir(dir).stdin(Stdio::null()).output();
+    output.map(|output| output.stdout).unwrap_or_default()
+}
+
+/// How the context of a deployment's build is sent.
+#[derive(Debug, Clone)]
+pub(crate) struct ContextFilter {
+    pub(crate) checkout: Arc<Checkout>,
+    /// Paths in the context that stay on this machine.
+    pub(crate) left_out: Vec<PathBuf>,
+    /// Whether everything that is called `.git` or `.DS_Store` does too.
+    pub(crate) omits_git: bool,
+}
+
+impl ContextFilter {
+    pub(crate) fn omits(&self, path: &Path) -> bool {
+        (self.omits_git && is_bookkeeping(path)) || self.left_out.iter().any(|it| it == path)
+    }
+}
+
+/// Whether the path is git's or the Finder's, and no part of a commit.
+pub(crate) fn is_bookkeeping(path: &Path) -> bool {
+    path.iter().any(|part| shoal_model::project_files::LEFT_OUT.iter().any(|name| part == *name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_the_umask_has_done_is_undone() {
+        for (usual_mode, path, mode, expected) in [
+            (0o664, "/tracked", 0o664, 0o644),
+            (0o664, "/other", 0o775, 0o755),
+            (0o600, "/tracked", 0o700, 0o755),
+            (0o600, "/other", 0o600, 0o600),
+            (0o644, "/tracked", 0o600, 0o600),
+            (0o644, "/tracked", 0o777, 0o777),
+        ] {
+            let checkout = Checkout { tracked: ["/tracked".into()].into(), usual_mode };
+            assert_eq!(checkout.mode(path.as_ref(), Kind::File, mode), expected, "{path} {mode:o}");
+        }
+    }
+}
