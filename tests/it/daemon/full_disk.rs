@@ -144,6 +144,19 @@ fn root_node_that_is_nearly_full_says_so_and_takes_only_the_tasks_that_it_had() 
 
 mod ci {
     use super::*;
+    use crate::harness::story::tell;
+
+    #[test]
+    fn root_postgresql_loses_no_write_beside_whatever_fills_its_disk() {
+        with_cluster(1, 0, async |test| tell(test, "daemon/disk_hogs hogs", &[]).await);
+    }
+
+    #[test]
+    fn root_old_releases_make_room_and_a_full_node_starts_again() {
+        with_cluster(1, 0, async |test| {
+            tell(test, "daemon/disk_hogs releases reboot_when_full", &[]).await;
+        });
+    }
 
     #[test]
     fn root_full_data_root_fails_pulls_imports_and_containers_clearly_until_there_is_room() {

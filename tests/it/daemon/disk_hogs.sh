@@ -1,0 +1,112 @@
+# shellcheck shell=bash
+# PostgreSQL writes all the time on a disk of 500 MiB, beside everything that can fill it. The arguments name the parts.
+# shellcheck disable=SC2016 # Single quotes hold plain backticks, and commands that are expanded later.
+. "${0%/*}/../harness/story.sh"
+
+host small-disk manager1
+soon is Ready docker node ls --format '{{.Status}}'
+data=$HOSTS/manager1/data out=$PWD/out
+postgres=$(echo /usr/lib/postgresql/*/bin | awk '{ print $NF }')
+mkdir -m 777 out
+# Each write needs new blocks and a new inode.
+cat >out/program <<END
+set -eo pipefail
+export PATH=$postgres:\$PATH PGHOST=/tmp PGUSER=nobody PGDATABASE=postgres PGDATA=/data/pg
+[ \$UID != 0 ] || { mkdir -p /tmp; chmod 1777 /tmp; chown 65534 /data; exec setpriv --reuid 65534 --regid 65534 --clear-groups bash \$0; }
+echo start >>/out/starts
+[ -e \$PGDATA ] || { initdb -N --wal-segsize 1; sync -f /data; }
+rm -f \$PGDATA/postmaster.pid
+postgres -k /tmp -h '' -c dynamic_shared_memory_type=sysv -c shared_buffers=1MB -c max_wal_size=4MB -c min_wal_size=2MB &
+until pg_isready -q; do sleep 0.05; done
+while echo "create temp table t as select generate_series(1, 500); drop table t; select 1;"; do sleep 0.05; done |
+    psql -qAt >>/out/rows 2>>/out/failures
+END
+system=()
+for dir in /usr /lib /lib64 /etc/passwd; do [ ! -e "$dir" ] || system+=(--mount "type=bind,src=$dir,dst=$dir,ro"); done
+create db -e PATH=/usr/bin:/bin "${system[@]}" --mount "type=bind,src=$out,dst=/out" --mount src=data,dst=/data busybox bash /out/program
+create site -p 8080:80 busybox httpd -f -h /etc
+soon page manager1 8080/hostname
+site=$(containers site)
+# It has many bytes, and takes no more.
+docker exec "$site" sh -c 'head -c 15000000 /dev/zero >/cache'
+soon test -s out/rows
+
+has_rows() { [ "$(wc -l <"$out/rows")" -gt "$1" ]; }
+nobody_has_suffered() {
+    soon has_rows "$(wc -l <"$out/rows")"
+    is start cat "$out/starts" "$out/failures"
+    is "$site" containers site
+}
+status() { shoal status --format json || true; }
+has_room() { is Ready docker node ls --format '{{.Status}}'; }
+# `hog NAME REMEDY SCRIPT`
+hog() {
+    create "$1" --restart-max-attempts 1 --log-opt max-size=-1 busybox sh -c "$3; sleep 600"
+    soon has "service \`$1\` ($2)" status
+    [ "$2" != "$stopped" ] || soon has 'filling the disk' docker service ps --no-trunc "$1"
+    shoal svc rm "$1"
+    soon is '' docker ps -aqf "name=$1"
+    nobody_has_suffered
+}
+stopped='its task was stopped'
+
+hogs() {
+    hog fast "$stopped" 'dd if=/dev/zero of=/file bs=1M'
+    hog hidden "$stopped" 'exec 3>/file; rm /file; cat /dev/zero >&3'
+    soon_seconds=180 hog many "$stopped" 'mkdir /d; cd /d; seq 200000 | xargs touch'
+    soon lacks disk_filled status
+
+    in_project greedy
+    printf 'FROM busybox\nRUN cat /dev/zero >/file\n' >Dockerfile
+    refused 'filling the disk' shoal build .
+    truncate -s 600m zeros
+    tar -c zeros | gzip -1 >zeros.tar.gz
+    refused 'no space left' shoal import zeros.tar.gz
+    nobody_has_suffered
+
+    # A log grows slowly, so most of the disk is taken beforehand.
+    inside manager1 sh -c 'fallocate -l "$(($(df -m --output=avail "$0" | tail -1) - 65))M" "$0/junk"' "$data"
+    hog talker 'its log was emptied' 'cat /dev/zero'
+    inside manager1 rm "$data/junk"
+    # It leaves 35 MiB.
+    docker run -d --name plain busybox sh -c 'dd if=/dev/zero of=/file bs=1M count=$(($(df -m / | awk "END { print \$4 }") - 35)); sleep 600'
+    soon has 'container `plain` (left running)' status
+    docker exec plain test -s /file
+    docker rm -f plain
+    soon has_room
+    soon lacks disk_filled status
+    nobody_has_suffered
+}
+
+releases() {
+    in_project shop
+    printf 'FROM busybox\nCOPY code version /\n' >Dockerfile
+    echo 'services: {web: {build: ., command: sleep 600, stop_signal: SIGKILL, deploy: {update_config: {monitor: 1ms}}}}' >compose.yaml
+    local version
+    for version in $(seq 9); do
+        echo "$version" >version
+        yes "$version" | head -c 22000000 >code
+        shoal deploy
+        [ "$version" != 3 ] || is 'kept kept kept' shoal stack history --format '{{.Images}}' shop
+    done
+    is 'gone kept' eval "shoal stack history --format '{{.Images}}' shop | uniq"
+    refused "can't come back" shoal stack rollback --to 1 shop
+    refused "can't come back" shoal svc rollback --to 1 shop_web
+    shoal stack rollback shop
+    soon is 8 within shop_web cat /version
+    nobody_has_suffered
+}
+
+reboot_when_full() {
+    for _ in 1 2; do
+        host kill manager1
+        while_off manager1 sh -c 'for size in 1M 1k; do dd if=/dev/zero bs=$size >>"$0/junk" 2>/dev/null; sync -f "$0"; done' "$data"
+        host reboot manager1
+        soon page manager1 8080/hostname
+        soon docker node ls
+    done
+    shoal svc rm site
+    soon is '' containers site
+}
+
+for part; do "$part"; done
