@@ -36,10 +36,13 @@ for node in manager1 manager2 manager3; do
     has 200 get $node /hostname
 done
 has 404 get manager1 /missing
+# The second version leaves the service alone, and the rows have the numbers of the stack.
+echo 'networks: {default: {labels: {note: new}}}' >>shop.yaml
+deploy
 sed -i s/first/second/ shop.yaml
 deploy
 has 200 get manager2 /hostname
-soon is '1 4 1 0 2 1 0 0' rows
+soon is '1 4 1 0 3 1 0 0' rows
 has '1 (25.0%)' shoal route traffic --service shop_web
 refused 'no request of `other.test`' shoal route traffic other.test
 

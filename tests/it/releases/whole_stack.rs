@@ -27,6 +27,11 @@ mod ci {
     }
 
     #[test]
+    fn root_a_version_has_one_number_and_a_second_rollback_goes_further_back() {
+        with_cluster(1, 0, async |test| tell(test, "releases/whole_stack numbers", &[]).await);
+    }
+
+    #[test]
     fn root_the_canary_of_a_stack_is_aborted_or_promoted_as_a_whole() {
         with_cluster(1, 0, async |test| tell(test, "releases/whole_stack canary", &[]).await);
     }

@@ -43,6 +43,7 @@ export DB=1 MIGRATION=1 PASSWORD=old GUARD=
 deploy() { V=$1 shoal stack deploy --resolve-image never -c compose.yaml "${@:2}" shop; }
 versions() { docker service inspect -f '{{index .Spec.TaskTemplate.ContainerSpec.Env 0}}' shop_{web,worker,cron,db}; }
 history() { shoal stack history --format '{{.State}},' shop; }
+of_web() { shoal svc history --format '{{.Version}}' shop_web; }
 get() { nsenter --net="$NETNS/manager1" curl -sS --noproxy '*' -m 20 -H 'Host: shop.test' "$@"; }
 seen() { (set -o pipefail; get 'http://127.0.0.1/?[1-20]' | sort -u); }
 tasks() { sorted docker service ps -q "$@"; }
@@ -113,6 +114,24 @@ going_back() {
     refused 'differs only in its secrets' shoal stack rollback shop
     shoal stack rollback --restore-secrets shop
     soon is good within shop_web cat /run/secrets/password
+}
+
+numbers() {
+    deploy 1; deploy_fails bad; deploy 3
+    is '1 2 1 3' of_web
+    # A change by hand has a number that no release gets.
+    shoal svc update --env-add Z=1 shop_web
+    deploy 5
+    is '1 2 3 5' shoal stack history --format '{{.Version}}' shop
+    has Env.Z shoal svc diff shop_web 3 4
+
+    shoal stack rollback shop
+    is 3 seen
+    refused 'would return to version 5' shoal svc rollback shop_web
+    shoal stack rollback shop
+    is 1 seen
+    refused 'rolled back already' shoal stack rollback shop
+    is '1 2 1 3 4 5 6 7' of_web
 }
 
 canary() {
