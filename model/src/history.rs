@@ -100,9 +100,9 @@ impl History {
     }
 }
 
-/// The spec of `version` with the replicas and the credentials of `current`. A version with local
-/// data never gets the autoscaler's count, and data that had one writer never gets the replicas of
-/// a spec without that data.
+/// The spec of `version` with the replicas of `current`, and with its login if the registry is the
+/// same. A version with local data never gets the autoscaler's count, and data that had one writer
+/// never gets the replicas of a spec without that data.
 pub fn restored(version: &ServiceSpec, current: &ServiceSpec) -> ServiceSpec {
     let (then, today) = (&version.task, &current.task);
     let adds_writers = matches!(version.mode, ServiceMode::Replicated { replicas: 0 | 1 })
@@ -112,6 +112,6 @@ pub fn restored(version: &ServiceSpec, current: &ServiceSpec) -> ServiceSpec {
     let keeps_count =
         adds_writers || (current.autoscale.is_some() && version.local_data().is_some());
     let mode = if keeps_count { &version.mode } else { &current.mode }.clone();
-    let registry_auth = current.registry_auth.clone();
+    let registry_auth = crate::registry_login::for_image(&then.container.image, [current]);
     ServiceSpec { mode, registry_auth, ..version.clone() }
 }

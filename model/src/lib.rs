@@ -108,6 +108,7 @@ mod recorded_stack;
 pub mod redact;
 mod redacted;
 pub mod reference;
+pub mod registry_login;
 pub mod release;
 pub mod relocation;
 pub mod request_counts;

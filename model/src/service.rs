@@ -377,6 +377,11 @@ impl Service {
         }
     }
 
+    /// The login with which a task of any version of the service pulls `image`.
+    pub fn login_for(&self, image: &str) -> Option<crate::redacted::Redacted<String>> {
+        crate::registry_login::for_image(image, self.specs())
+    }
+
     /// Returns the current spec, and the specs that a rollback or an abort would restore.
     pub fn specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         std::iter::once(&self.spec)

@@ -51,7 +51,7 @@ pub struct ServiceSpec {
     pub rebalance_after_ms: Option<u64>,
     /// Credentials for the registry of the image, as clients send them (`X-Registry-Auth`). They
     /// travel to the nodes of the service's tasks, are kept on no disk but encrypted in Raft's, and
-    /// are never shown.
+    /// are never shown. Another spec or a task gets them only through [`crate::registry_login`].
     pub registry_auth: Option<Redacted<String>>,
     /// The user has set [`Self::rollback`]. Otherwise rollbacks go by [`Self::update`].
     pub has_rollback: bool,

@@ -37,11 +37,6 @@ pub enum ImageRefusal {
     )]
     Unpinned { repository: String, stack: String },
     #[error(
-        "the service keeps credentials for another registry than `{0}`: give your own with `--with-registry-auth`, or \
-         remove the service and create it again"
-    )]
-    KeptCredentials(String),
-    #[error(
         "image `{repository}` is no longer allowed: unless it is public, an admin can run `shoal stack allow {stack} \
          --image {repository}`"
     )]
@@ -131,24 +126,6 @@ fn is_in_use(state: &State, stack: &str, image: &str) -> bool {
     specs.any(|spec| spec.task.container.images().any(|used| used == image))
 }
 
-/// Checks the new spec of a service. One without credentials keeps those that somebody has stored,
-/// and a node sends them to the registry of its image.
-pub(crate) fn check_credentials(
-    stored: &ServiceSpec,
-    new: &ServiceSpec,
-) -> Result<(), ImageRefusal> {
-    let are_kept = new.registry_auth.is_none() || new.registry_auth == stored.registry_auth;
-    let name = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
-    let Some(new) = name(new).filter(|_| are_kept && stored.registry_auth.is_some()) else {
-        return Ok(());
-    };
-    if stack_of(&new).is_some() || name(stored).is_some_and(|old| old.registry() == new.registry())
-    {
-        return Ok(());
-    }
-    Err(ImageRefusal::KeptCredentials(new.registry().to_owned()))
-}
-
 /// What must be confirmed for the images of `spec`, each with whether the spec's credentials are
 /// for its registry.
 pub(crate) fn proofs(state: &State, stack: &str, spec: &ServiceSpec) -> BTreeSet<(Proof, bool)> {
@@ -166,6 +143,7 @@ pub(crate) fn proofs(state: &State, stack: &str, spec: &ServiceSpec) -> BTreeSet
 mod tests {
     use super::*;
     use shoal_model::cluster::Redacted;
+    use shoal_model::{ServiceId, history, testing};
 
     /// The verdict for stack `shop`, which is allowed `busybox` and the images of stack `base`.
     fn verdict(image: &str) -> &'static str {
@@ -177,7 +155,6 @@ mod tests {
             Err(ImageRefusal::NotAName(_)) => "no name",
             Err(ImageRefusal::OtherStack { .. }) => "other stack",
             Err(ImageRefusal::Unpinned { .. }) => "unpinned",
-            Err(ImageRefusal::KeptCredentials(_)) => "credentials",
             Err(ImageRefusal::Withdrawn { .. }) => "withdrawn",
         }
     }
@@ -206,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_credentials_never_go_to_a_registry_that_a_deployer_names() {
+    fn a_login_goes_to_no_other_registry_by_an_update_a_rollback_or_a_task() {
         let spec = |image: &str, auth: Option<&str>| {
             let registry_auth = auth.map(|auth| Redacted(auth.to_owned()));
             let mut spec = ServiceSpec { registry_auth, ..ServiceSpec::default() };
@@ -214,19 +191,19 @@ mod tests {
             spec
         };
         let stored = spec("hub.example/shop:1", Some("admin"));
-        for (image, auth, is_allowed) in [
-            ("hub.example/shop:2", None, true),
-            ("stack.invalid/shop/web", None, true),
-            ("evil.example/shop:1", Some("own"), true),
-            ("evil.example/shop:1", None, false),
-            ("evil.example/shop:1", Some("admin"), false),
+        let service = testing::service(ServiceId::MIN, stored.clone());
+        for (image, login) in [
+            ("hub.example/shop:2", Some("admin")),
+            ("hub.example:5000/shop:1", None),
+            ("evil.example/shop:1", None),
+            ("shop", None),
+            ("No Name", None),
         ] {
-            assert_eq!(
-                check_credentials(&stored, &spec(image, auth)).is_ok(),
-                is_allowed,
-                "{image}"
-            );
+            let (mut next, expected) = (spec(image, None), spec(image, login));
+            assert_eq!(history::restored(&next, &stored), expected, "{image}");
+            assert_eq!(service.login_for(image), expected.registry_auth, "{image}");
+            next.inherit_login(service.specs());
+            assert_eq!(next, expected, "{image}");
         }
-        assert_eq!(check_credentials(&spec("a", None), &spec("evil.example/a", None)), Ok(()));
     }
 }

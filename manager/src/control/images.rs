@@ -23,10 +23,9 @@ pub(super) async fn admit(call: Call<'_>, request: &mut ControlRequest) -> Resul
     }
     confirm_all(call, request).await?;
     if let ControlRequest::UpdateService(update) = request
-        && update.spec.registry_auth.is_none()
         && let Some(stored) = call.state.service(update.id)
     {
-        update.spec.registry_auth.clone_from(&stored.spec.registry_auth);
+        update.spec.inherit_login(stored.specs());
     }
     Ok(())
 }

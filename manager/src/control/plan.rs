@@ -216,7 +216,7 @@ fn make_changes(
             None => service::creation(state, *id, spec, now),
             Some(stored) => {
                 let mut spec = service::pinned(state, spec, Some(&stored.spec));
-                spec.registry_auth.clone_from(&stored.spec.registry_auth);
+                spec.registry_auth = stored.login_for(&spec.task.container.image);
                 service::update(state, stored, spec, false, now)
             }
         });

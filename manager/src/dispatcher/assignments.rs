@@ -97,7 +97,7 @@ fn changes_for(
     holds: Holds<'_>,
 ) -> impl Iterator<Item = AssignmentChange> {
     let service = state.service(task.service_id);
-    let auth = service.and_then(|service| service.spec.registry_auth.clone());
+    let auth = service.and_then(|service| service.login_for(&task.spec.container.image));
     let auth = auth.filter(|_| !task.status.state.is_terminal());
     let task_id = task.id;
     let auth = auth.map(|auth| AssignmentChange::RegistryAuth { task_id, auth });

@@ -25,6 +25,7 @@ use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::rank::MemoryKill;
 use shoal_model::reach::TASK_ID_LABEL;
 use shoal_model::reference::Reference;
+use shoal_model::registry_login::share_a_registry;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::{ContainerSpec, PortConfig, Protocol, PublishMode};
@@ -508,11 +509,6 @@ impl TaskRuntime for EngineRuntime {
         let names = removals.filter_map(async |event| event.ok().map(|event| event.actor_id));
         Ok(names.collect().await)
     }
-}
-
-fn share_a_registry(image: &str, other: &str) -> bool {
-    let registry = |text: &str| Reference::parse(text).ok().map(|it| it.registry().to_owned());
-    registry(image) == registry(other)
 }
 
 fn found(info: &ContainerInfo) -> Option<Found> {

@@ -274,7 +274,7 @@ impl<'a> Steps<'a> {
         if keeps_replicas {
             spec.mode = old.mode.clone();
         }
-        spec.registry_auth = spec.registry_auth.or_else(|| old.registry_auth.clone());
+        spec.inherit_login(stored.specs());
         let has_failed =
             || matches!(progress::of(state, stored, self.now.into()).phase, Phase::Failed(_));
         // A deployment never runs a job that has a schedule.

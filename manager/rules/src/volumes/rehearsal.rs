@@ -144,7 +144,7 @@ pub(crate) fn order(state: &State, volume: &Volume, node_id: NodeId) -> Option<R
         id,
         command: command.to_owned(),
         task: Task { status: TaskStatus::default(), ..task.clone() },
-        registry_auth: service.spec.registry_auth.clone(),
+        registry_auth: service.login_for(&task.spec.container.image),
         files: task_files::of_task(state, task, &mut 0),
         parts,
         backup_room_bytes: backup_room_bytes(state, node_id),

@@ -2,7 +2,6 @@
 //! and then serve nobody, if the lost holder or a silent registry was their only source.
 
 use shoal_model::cluster::Redacted;
-use shoal_model::reference::Reference;
 use shoal_model::{NodeId, Volume, level};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -45,13 +44,10 @@ pub(super) fn registry_auths(
     volume: &Volume,
     node_id: NodeId,
 ) -> Vec<(String, Redacted<String>)> {
-    let registry =
-        |image: &str| Reference::parse(image).ok().map(|name| name.registry().to_owned());
     let with_auth = |image: &String| {
         state.volume_claimants(volume).into_iter().find_map(|(service, task)| {
-            let fits = task.spec.container.images().any(|used| used == image)
-                && registry(image) == registry(&service.spec.task.container.image);
-            Some((image.clone(), service.spec.registry_auth.clone().filter(|_| fits)?))
+            let fits = task.spec.container.images().any(|used| used == image);
+            Some((image.clone(), service.login_for(image).filter(|_| fits)?))
         })
     };
     missing(volume, node_id).filter_map(with_auth).collect()

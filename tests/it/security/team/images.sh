@@ -243,7 +243,6 @@ registries() {
     refused 'pull access denied' try
     refused 'has no digest' run_as_dan own "$PUBLIC/app:1"
     refused 'only if it could pull that' dan svc update -d --image "$pinned" shop_app
-    refused 'keeps credentials for another registry' dan svc update -d --image busybox shop_app
     dan svc update -d --env-add A=b shop_app
 
     dan "${login[@]}" "$PUBLIC"

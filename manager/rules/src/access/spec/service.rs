@@ -1,7 +1,6 @@
 //! A service, and the spec of its tasks.
 
 use super::check::Check;
-use crate::images;
 use shoal_model::automation::Autoscale;
 use shoal_model::placement::{Affinity, AffinityKind};
 use shoal_model::probe::{self, Probe};
@@ -70,7 +69,6 @@ impl<'a> Check<'a> {
         }
         self.task(task, name);
         self.names_in_networks(spec);
-        self.registry_auth(spec);
         self.endpoint(endpoint, name);
         routes.iter().for_each(|route| self.route(route));
         volumes.iter().for_each(|(volume, policy)| self.declared_policy(volume, name, policy));
@@ -113,17 +111,6 @@ impl<'a> Check<'a> {
         let what = "reserve generic resources, which can bring devices along";
         self.admins_only(!generic_resources.is_empty(), "Resources.GenericResources", what);
         readiness.iter().chain(liveness).for_each(stays_in_task);
-    }
-
-    /// A service keeps the credentials that it has, which may be an admin's.
-    fn registry_auth(&mut self, spec: &ServiceSpec) {
-        if !self.is_stored()
-            && !self.is_rollback()
-            && let Some(own) = self.own_service(&spec.name)
-            && let Err(why) = images::check_credentials(&own.spec, spec)
-        {
-            self.refuse("Image", why);
-        }
     }
 
     /// `Apart` binds the other service too, and `Near` tells where it runs.

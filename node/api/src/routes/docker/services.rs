@@ -244,12 +244,12 @@ async fn update(
     service::remove_inserted_defaults(&mut body, &stored);
     let mut spec = Box::new(read_spec(&api, body, &at, Some(&stored.spec)).await?);
     let id = stored.id;
-    // A spec that was read and written back has none: they are never shown.
-    let kept =
-        if auth_from_previous { stored.previous_spec.as_deref() } else { Some(&stored.spec) };
-    // For others the leader adds them, once it has seen what their own credentials can pull.
-    let kept = kept.filter(|_| api.caller.is_admin());
-    spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
+    spec.registry_auth = registry_auth;
+    // A spec that was read and written back has none: they are never shown. For others than admins
+    // the leader adds them, once it has seen what their own credentials can pull.
+    if api.caller.is_admin() {
+        spec.inherit_login(stored.specs().skip(usize::from(auth_from_previous)));
+    }
     if !rollback {
         warnings.extend(local_warnings(&api, &spec, Some(&stored.spec)).await);
     }
