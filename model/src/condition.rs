@@ -248,6 +248,8 @@ kinds! {
     MoveUnfinished = "move_unfinished",
     /// A service or a container was filling a disk that has data.
     DiskFilled = "disk_filled",
+    /// Nodes that are up do not apply the changes of routes, addresses and names.
+    NetworkStale = "network_stale",
 }
 
 impl ConditionKind {

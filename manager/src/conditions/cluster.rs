@@ -29,6 +29,7 @@ pub(super) fn of_cluster(inputs: &Inputs<'_>, cluster: &Cluster) -> Vec<Option<F
     findings.extend([
         fragile_quorum(inputs, &about),
         broken_paths(inputs, &about, cluster),
+        stale_network(inputs, &about),
         undelivered(inputs, &about),
         failing_audit(inputs, &about, cluster),
     ]);
@@ -125,6 +126,24 @@ fn broken_paths(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option
     let grace = GRACE.max(cluster.heartbeats().down_limit.saturating_mul(2));
     let finding = about.plain_warning(Kind::MeshPathBroken, &reason, "shoal net check");
     Some(finding.caused_by(Some(Cause::MeshPathBroken)).after(grace))
+}
+
+/// All nodes make one condition, since they mostly fail at the same change.
+fn stale_network(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
+    let nodes = inputs.memory.stale.iter().filter_map(|id| inputs.state.ready_node(*id));
+    let nodes = nodes.filter(|node| !is_restarting(inputs, node));
+    let names = listed(nodes.map(|node| format!("`{}`", node.display_name())));
+    if names.is_empty() {
+        return None;
+    }
+    let mut reason = format!("changes of routes, addresses and names are not applied on {names}");
+    let mut command = "shoal net check".to_owned();
+    if let Some(name) = shoal_rules::footprint::undeliverable_service(inputs.state) {
+        reason.push_str(&format!(": they are too large, above all those of service `{name}`"));
+        command = format!("shoal svc inspect {name}");
+    }
+    let finding = about.plain_warning(Kind::NetworkStale, &reason, &command);
+    Some(finding.graded(Severity::Critical, true).after(GRACE))
 }
 
 /// Whether the node has announced its absence, and not too long ago.

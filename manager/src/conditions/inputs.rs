@@ -38,6 +38,8 @@ pub(crate) struct Memory {
     pub(crate) members: Vec<Member>,
     /// For each connected node, the peers that do not answer its probes.
     pub(crate) suspects: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    /// The nodes that have left a change of their network state unapplied for some seconds.
+    pub(crate) stale: BTreeSet<NodeId>,
     pub(crate) ingress: IngressFindings,
 }
 

@@ -34,6 +34,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::MemoryLow, ..) => {
             "Visitors may wait longer, and the kernel may soon kill a program on this machine."
         }
+        (Kind::NetworkStale, ..) => {
+            "These nodes may send requests to tasks that are gone, and releases that need them wait. Stored data is not affected."
+        }
         (Kind::MeshPathBroken, ..) => {
             "Tasks on these nodes can't reach each other, so some requests may fail. Stored data is not affected."
         }

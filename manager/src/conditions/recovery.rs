@@ -78,6 +78,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::DiskFilled => when(is_up, "reports nothing that fills its disk any more"),
         Kind::DiskLow => when(is_up, "has enough free disk space again"),
         Kind::MemoryLow => when(is_up, "has enough free memory again"),
+        Kind::NetworkStale => now("has its present network state on all nodes that are up"),
         Kind::MeshPathBroken => now("has working paths between all nodes that are up"),
         Kind::ReplicasMissing => match replicas(state, service?)? {
             Replicas { desired: 0, .. } => now("is no longer meant to run any replica"),

@@ -47,6 +47,7 @@ impl Handler for GetProgress {
     async fn handle(self, call: Call<'_>) -> Result<ServiceProgress, Failure> {
         let service = service::live_service(call.state, self.0)?;
         let mut progress = progress::of(call.state, service, call.context.clock.now().into());
+        call.context.netfeeds.hold_back(call.state, service, &mut progress);
         add_canary(&call, service, &mut progress);
         Ok(progress)
     }
@@ -73,6 +74,7 @@ impl Handler for GetStack {
         for view in &mut members {
             let service = view.member.id.and_then(|id| call.state.service(id));
             if let Some((service, progress)) = service.zip(view.progress.as_mut()) {
+                call.context.netfeeds.hold_back(call.state, service, progress);
                 add_canary(&call, service, progress);
             }
         }

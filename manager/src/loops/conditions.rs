@@ -113,7 +113,9 @@ impl ConditionLoop {
 fn linger(kind: ConditionKind) -> Duration {
     match kind {
         ConditionKind::MeshPathBroken => PATH_LINGER,
-        ConditionKind::RouteUnanswered | ConditionKind::RoutePortsClosed => CHECK_LINGER,
+        ConditionKind::RouteUnanswered
+        | ConditionKind::RoutePortsClosed
+        | ConditionKind::NetworkStale => CHECK_LINGER,
         _ => Duration::ZERO,
     }
 }

@@ -4,6 +4,7 @@
 //! record of them. So a new leader goes on where the last one stopped, and a newer deployment makes
 //! the steps of the older one stale.
 
+use crate::netfeed::NetFeeds;
 use crate::runner::Reconciler;
 use shoal_model::command::{
     ACTIONS_PER_COMMAND_MAX, Command, Object, ObjectKey, Outcome, StoreAction,
@@ -55,6 +56,14 @@ pub struct Deployer {
     /// A service has rolled itself back, so a deployment that has ended may have to follow it.
     has_seen_rollback: bool,
     author: Option<Arc<Author>>,
+    netfeeds: NetFeeds,
+}
+
+impl Deployer {
+    /// A service converges only once `netfeeds` have delivered it.
+    pub(crate) fn new(netfeeds: NetFeeds) -> Self {
+        Self { netfeeds, ..Self::default() }
+    }
 }
 
 impl Reconciler for Deployer {
@@ -85,7 +94,7 @@ impl Reconciler for Deployer {
             if !has_work {
                 continue;
             }
-            self.author = advance(state, stack, now.in_this_term(), ids, &mut pass);
+            self.author = advance(state, stack, now.in_this_term(), ids, &self.netfeeds, &mut pass);
             if !pass.actions.is_empty() {
                 return pass;
             }
@@ -128,6 +137,7 @@ fn advance(
     stack: &Stack,
     moment: Moment,
     ids: &dyn IdSource,
+    netfeeds: &NetFeeds,
     pass: &mut Pass,
 ) -> Option<Arc<Author>> {
     let now = moment.wall;
@@ -142,7 +152,9 @@ fn advance(
     let taken = if stack.current.state == DeploymentState::Preparing {
         entry.prepare(state, &steps)
     } else {
-        entry.carry_on(state, &steps, &Order::new(state, stack, moment), moment, pass)
+        let mut order = Order::new(state, stack, moment);
+        order.amend(state, stack, |service, progress| netfeeds.hold_back(state, service, progress));
+        entry.carry_on(state, &steps, &order, moment, pass)
     };
     if let Err(NotTaken::Refused(why)) = taken {
         entry.stack.deployment.error = Some(clipped(why));

@@ -70,7 +70,8 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), enforcer::Enforcer::default()).boxed());
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
     loops.spawn(runner::run(context.clone(), one_offs::OneOffLoop::default()).boxed());
-    loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
+    let deployer = deployer::Deployer::new(context.netfeeds.clone());
+    loops.spawn(runner::run(context.clone(), deployer).boxed());
     loops.spawn(runner::run(context.clone(), previews::PreviewLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), slowdown::SlowdownLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), CertificateController::new(&context)).boxed());
@@ -90,6 +91,7 @@ pub async fn run_all(context: Context) {
     let memory = move || Memory {
         members: consensus.members(),
         suspects: netfeeds.suspects(),
+        stale: netfeeds.stale(),
         ingress: ingress.borrow().clone(),
     };
     let conditions = conditions::ConditionLoop::new(memory).following(&context.judgements);

@@ -9,6 +9,7 @@
 //! * [`catalogue`]: all records with whom they concern, kept up to date change by change, pure.
 //! * `ingress`: the records for proxies, pure. `traffic`: what proxies have counted.
 //! * `inbox`: what proxies have said about failing requests.
+//! * `lag`: which nodes are behind, pure.
 //! * `rotation`: when nodes make new keys, pure.
 //! * `term`: the feeds of one leadership, and what they have applied.
 //! * `stream`: one node's feed.
@@ -17,6 +18,7 @@ pub mod catalogue;
 mod count;
 mod inbox;
 mod ingress;
+mod lag;
 mod records;
 mod rotation;
 mod stream;
@@ -35,10 +37,10 @@ pub(crate) use term::{FeedTerm, Leases};
 pub use traffic::{RouteTraffic, Traffic};
 
 use parking_lot::Mutex;
-use shoal_model::control::NodeNetworkView;
+use shoal_model::control::{NodeNetworkView, Phase, ServiceProgress};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::survey::Survey;
-use shoal_model::{NodeId, Version};
+use shoal_model::{NodeId, Service, Version};
 use shoal_store::{State, Store};
 use shoal_transport::{Peer, RpcStream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,6 +127,36 @@ impl NetFeeds {
         match self.term() {
             Some(term) => term.wait_confirmed(version, deadline).await,
             None => Err(NotConfirmed { version, nodes: BTreeSet::new() }),
+        }
+    }
+
+    /// The nodes that have left a change unapplied for some seconds.
+    pub(crate) fn stale(&self) -> BTreeSet<NodeId> {
+        self.term().map(|term| term.stale()).unwrap_or_default()
+    }
+
+    /// Keeps a service from counting as converged while a node lacks the way to its tasks. That is
+    /// no failure, because a rollback would not reach the node either.
+    pub(crate) fn hold_back(
+        &self,
+        state: &State,
+        service: &Service,
+        progress: &mut ServiceProgress,
+    ) {
+        let Some(term) = self.term().filter(|_| progress.phase == Phase::Converged) else { return };
+        let Some(version) = lag::needed_version(state, service) else { return };
+        let mut behind = term.missing(version);
+        behind.retain(|node_id| lag::concerns(state, service, *node_id));
+        if behind.is_empty() {
+            return;
+        }
+        progress.phase = Phase::Settling;
+        if let Some(node_id) = term.stale().intersection(&behind).next() {
+            progress.warnings.push(format!(
+                "waiting for {}, which does not apply changes of the network: an admin can run \
+                 `shoal net check`",
+                state.node_in_words(*node_id)
+            ));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::catalogue::{Catalogue, Differences, Topic, dirty};
 use super::inbox::Inbox;
+use super::lag::Lags;
 use super::rotation::Schedule;
 use super::traffic::{NodeTraffic, Traffic};
 use crate::claims::{draining, proxy_report, survey_answer, suspects};
@@ -54,6 +55,7 @@ pub(crate) struct FeedTerm {
     store: Store,
     leases: Arc<dyn Leases>,
     inner: Mutex<Inner>,
+    lags: Mutex<Lags>,
     pub(super) inbox: Inbox,
     /// Counts up whenever more may be confirmed than before.
     progress: watch::Sender<u64>,
@@ -277,6 +279,7 @@ impl FeedTerm {
             store,
             leases,
             inner: Mutex::new(inner),
+            lags: Mutex::default(),
             inbox: Inbox::default(),
             progress: watch::Sender::new(0),
             cancel,
@@ -549,6 +552,18 @@ impl FeedTerm {
             .filter(|(_, feed)| feed.is_none_or(|feed| feed.in_force(inner.handed_out) < version))
             .map(|(node_id, _)| node_id)
             .collect()
+    }
+
+    /// The nodes with a live lease that still lack what they lacked at a call some seconds ago.
+    pub(super) fn stale(&self) -> BTreeSet<NodeId> {
+        let state = self.store.view();
+        let live = self.leases.live(&state);
+        let inner = self.lock();
+        let newest = inner.handed_out;
+        let applied = inner
+            .counted(&state, &live)
+            .map(|(id, feed)| (id, feed.map_or(Version(0), |feed| feed.in_force(newest))));
+        self.lags.lock().observe(applied, newest, Instant::now())
     }
 
     pub(super) async fn wait_confirmed(

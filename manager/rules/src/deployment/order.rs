@@ -56,6 +56,21 @@ impl<'a> Order<'a> {
         Self { positions, observed: observed.collect(), services, awaited_volume }
     }
 
+    /// Lets the leader add what only it knows to the progress of each observed member.
+    pub fn amend(
+        &mut self,
+        state: &State,
+        stack: &Stack,
+        amend: impl Fn(&Service, &mut ServiceProgress),
+    ) {
+        for (member, observed) in stack.deployment.members.iter().zip(&mut self.observed) {
+            let service = member.id.and_then(|id| live(state, id));
+            if let (Some(service), Some((progress, _))) = (service, observed) {
+                amend(service, progress);
+            }
+        }
+    }
+
     /// The progress of the member at `index`, if it is observed.
     pub fn progress(&self, index: usize) -> Option<&ServiceProgress> {
         self.observed.get(index)?.as_ref().map(|(progress, _)| progress)

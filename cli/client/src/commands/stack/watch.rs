@@ -17,6 +17,7 @@ use crate::spec::parse;
 use crate::wait::{Changes, Look, goes_on, wait_until};
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::plan::Plan;
+use shoal_wire::v1::progress::Phase;
 use shoal_wire::v1::stack::{
     ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, RunningVersion, STATUS,
     ServiceNotes, ServiceStatus, StackStatus, StackUpdate, Stage,
@@ -89,10 +90,21 @@ pub(super) async fn follow(
     quiet: bool,
 ) -> Result<()> {
     let board = Board::new(quiet || detach);
-    let (seen, copies, new_jobs, pruned) = Default::default();
+    let (seen, copies, new_jobs, warned, pruned) = Default::default();
     let Deployed { deployment_id, unchanged, .. } = deployed;
-    let mut watcher =
-        Watcher { client, stack, unchanged, detach, quiet, board, seen, copies, new_jobs, pruned };
+    let mut watcher = Watcher {
+        client,
+        stack,
+        unchanged,
+        detach,
+        quiet,
+        board,
+        seen,
+        copies,
+        new_jobs,
+        warned,
+        pruned,
+    };
     converge::until_interrupted(watcher.run(deployment_id), &format!("stack wait {stack}")).await
 }
 
@@ -111,6 +123,7 @@ struct Watcher<'a> {
     copies: BTreeMap<String, CopyWait>,
     /// The services of which the user was told that they have become jobs.
     new_jobs: BTreeSet<String>,
+    warned: BTreeSet<String>,
     /// How many of the pruned objects were printed.
     pruned: usize,
 }
@@ -260,9 +273,14 @@ impl Watcher<'_> {
                 eprint!("{news}");
             }
         }
-        for warning in notes.iter().flat_map(|notes| &notes.warnings) {
-            self.board.clear();
-            warn(harmless(warning));
+        // A service whose tasks are ready may still wait for a node, and then says so.
+        let settling = service.progress.iter().filter(|progress| progress.phase == Phase::Settling);
+        let early = settling.flat_map(|progress| &progress.warnings);
+        for warning in early.chain(notes.iter().flat_map(|notes| &notes.warnings)) {
+            if self.warned.insert(warning.clone()) {
+                self.board.clear();
+                warn(harmless(warning));
+            }
         }
         if is_in_force(service) {
             self.copies.insert(name.clone(), CopyWait::new(self.is_silent_about(name)));

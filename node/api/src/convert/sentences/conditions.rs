@@ -56,6 +56,11 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "Node NAME is no longer short of memory.",
     ),
     (
+        Kind::NetworkStale,
+        "Some nodes do not apply changes of the cluster's network.",
+        "All running nodes apply changes of the cluster's network again.",
+    ),
+    (
         Kind::MeshPathBroken,
         "Some nodes can't reach each other over the cluster's network.",
         "No path between running nodes is broken any more.",
