@@ -14,14 +14,14 @@ use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use shoal_model::condition::Condition;
 use shoal_rules::access::Gate;
 use shoal_rules::ingress_ports::IngressFindings;
-use shoal_rules::{Failure, IdSource};
+use shoal_rules::{Failure, IdSource, footprint};
 use shoal_store::consensus::{Consensus, ProposeError, WallClock};
 use shoal_store::{State, Store};
 use shoal_transport::IdentityHandle;
 use shoal_transport::query::Nodes;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{Mutex, RwLock, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -71,6 +71,9 @@ pub struct Context {
     /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not
     /// lose for ever.
     pub turns: Arc<RwLock<()>>,
+    /// Held from the check of a deployer's share until its write is applied. Otherwise requests
+    /// that arrive together could each take the same room.
+    pub share_turn: Arc<Mutex<()>>,
     /// Set in the copy that executes a user's request. Its proposals carry this author.
     pub author: Option<Arc<Author>>,
     /// Set in the copy that executes the request of somebody who is no admin. Each of its proposals
@@ -107,6 +110,7 @@ impl Context {
             gauge: Gauge::default(),
             budgets: Budgets::default(),
             turns: Arc::default(),
+            share_turn: Arc::default(),
             author: None,
             gate: None,
             cancel: CancellationToken::new(),
@@ -123,8 +127,26 @@ impl Context {
         if let Some(gate) = &self.gate {
             gate.admit_writes(&self.store.view(), &actions)?;
         }
-        self.consensus.propose_as(self.author.clone(), actions).await?;
-        Ok(())
+        Ok(self.propose_within_bounds(actions).await??)
+    }
+
+    /// The outer error is the refusal of what the actions would add up to.
+    async fn propose_within_bounds(
+        &self,
+        actions: Vec<StoreAction>,
+    ) -> Result<Result<(), ProposeError>, Failure> {
+        let deployer = self.gate.as_deref().map(Gate::access);
+        let _turn = if deployer.is_some() { Some(self.share_turn.lock().await) } else { None };
+        let check =
+            || footprint::check_writes(&self.store.view(), &actions, deployer, self.clock.now());
+        let checked = if deployer.is_some() { shoal_spawn::compute(check) } else { check() };
+        checked?;
+        Ok(self.consensus.propose_as(self.author.clone(), actions).await.map(drop))
+    }
+
+    /// Checks what a change on a copy of the store adds up to, before any loop runs on that copy.
+    pub(crate) fn check_footprint(&self, before: &State, after: &State) -> Result<(), Failure> {
+        footprint::check(before, after, self.gate.as_deref().map(Gate::access))
     }
 
     /// Commits the changes that `decide` computes from a view. On a conflict, it decides again from
@@ -141,7 +163,7 @@ impl Context {
             if actions.is_empty() {
                 return Ok::<_, Failure>(Ok(answer));
             }
-            Ok(self.consensus.propose_as(self.author.clone(), actions).await.map(|_| answer))
+            Ok(self.propose_within_bounds(actions).await?.map(|()| answer))
         };
         let mut outcome = {
             let _shared = timeout(TURN_WAIT_MAX, self.turns.read()).await;

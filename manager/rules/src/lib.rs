@@ -6,6 +6,7 @@
 //! * [`requests`] turns the request of a user into writes, or refuses it.
 //! * [`quorum`] says whether the managers keep their majority.
 //! * [`access`] says what a caller who is no admin may do and see.
+//! * [`footprint`] bounds what the objects of a deployer, and the network state, add up to.
 //! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove
 //!   those objects.
 //! * `allowance` changes what stacks are allowed beyond the list for deployers, and
@@ -80,6 +81,7 @@ pub mod detours;
 pub mod entrance;
 pub mod expansion;
 mod failure;
+pub mod footprint;
 pub mod guards;
 pub mod home;
 pub mod host_paths;

@@ -34,6 +34,7 @@ impl Handler for PlanChanges {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
         with_forecast(call, move |call, mut forecast, goes_on| {
             let mut warnings = make_changes(self, call, &mut forecast, goes_on)?;
+            call.context.check_footprint(call.state, &forecast.state)?;
             let mut plans = outcome(call.state, &mut forecast, goes_on)?;
             for plan in &mut plans {
                 let own = plan.after.as_ref().and_then(|spec| warnings.remove(&spec.name));

@@ -316,6 +316,7 @@ fn try_version(
     let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
     copy.apply(new_volumes::removals(state, &steps)).map_err(plan::refusal)?;
     let mut deployed = trial(&mut copy, &steps, stack)?;
+    context.check_footprint(state, &copy.state)?;
     deployed.warnings.extend(sparing::warnings(&copy.state, &steps, request));
     if !is_compose {
         deployed.warnings.extend(binds::warnings(state, &steps.items));

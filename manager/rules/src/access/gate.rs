@@ -34,6 +34,11 @@ impl Gate {
         }
     }
 
+    /// The rights of the caller.
+    pub const fn access(&self) -> &Access {
+        &self.access
+    }
+
     /// Whether a refusal of [`Self::open`] may only mean that an earlier attempt has succeeded.
     pub fn finds_it_done(request: &ControlRequest, refusal: &Failure) -> bool {
         request::is_removal(request) && refusal.error.code == shoal_model::rpc::ErrorCode::NotFound

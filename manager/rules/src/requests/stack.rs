@@ -18,7 +18,8 @@ use std::time::Duration;
 /// long.
 pub const EXPIRY: Duration = Duration::from_secs(600);
 
-/// Bounds on the parts of all stacks together that are not committed.
+/// Bounds on the parts of all stacks together that are not committed. Admins have twice as much, so
+/// that deployers never keep them from deploying.
 const STAGED_BYTES_MAX: u64 = 2 * STACK_BYTES_MAX;
 const STAGED_PARTS_MAX: usize = 50_000;
 
@@ -36,7 +37,10 @@ pub fn staging(
     }
     let staged = state.stack_parts().filter(|part| state.version_of(part).is_none());
     let sizes: Vec<_> = staged.map(|it| it.bytes).chain(items.iter().map(Item::bytes)).collect();
-    if sizes.len() > STAGED_PARTS_MAX || sizes.iter().sum::<u64>() > STAGED_BYTES_MAX {
+    let factor: u8 = if is_confined { 1 } else { 2 };
+    if sizes.len() > STAGED_PARTS_MAX * usize::from(factor)
+        || sizes.iter().sum::<u64>() > STAGED_BYTES_MAX * u64::from(factor)
+    {
         let text = format!(
             "too many large stacks are being sent: try again; abandoned ones expire after {} minutes",
             EXPIRY.as_secs() / 60

@@ -174,8 +174,10 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
     Context {
         author: None,
         gate: None,
+        share_turn: Arc::default(),
         registries: None,
         nodes: None,
+        gauge: Default::default(),
         identity: shoal_transport::IdentityHandle::new(None),
         store: consensus.store.clone(),
         consensus: Arc::clone(consensus) as Arc<dyn Consensus>,

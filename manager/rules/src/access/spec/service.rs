@@ -12,6 +12,9 @@ use shoal_model::{ServiceMode, ServiceSpec, TaskSpec};
 /// The label in which a stack notes the image as its file names it.
 const IMAGE_LABEL: &str = "com.docker.stack.image";
 
+/// A drain and a removal wait for a task to stop.
+const STOP_GRACE_NS_MAX: u64 = 3_600 * 1_000_000_000;
+
 impl<'a> Check<'a> {
     /// Checks what a service gains if the leader takes it back from `present` to `earlier`.
     pub(crate) fn rollback(&mut self, present: &ServiceSpec, earlier: &'a ServiceSpec) {
@@ -37,7 +40,7 @@ impl<'a> Check<'a> {
             // These concern the registry of the image, and are checked with it.
             registry_auth: _,
             follow_image_s: _,
-            // These say how many tasks there are, and when they are replaced. There are no quotas.
+            // These say how many tasks there are, and when they are replaced. See `footprint`.
             mode: ServiceMode::Replicated { replicas: _ } | ServiceMode::Global,
             on_partition: None | Some(OnPartition::Stop | OnPartition::Keep),
             job: None | Some(Job { max_concurrent: _ }),
@@ -69,6 +72,7 @@ impl<'a> Check<'a> {
         }
         self.task(task, name);
         self.names_in_networks(spec);
+        self.stop_grace_period(spec);
         self.endpoint(endpoint, name);
         routes.iter().for_each(|route| self.route(route));
         volumes.iter().for_each(|(volume, policy)| self.declared_policy(volume, name, policy));
@@ -89,7 +93,7 @@ impl<'a> Check<'a> {
             local_networks: _,
             // A rule only chooses among the nodes, for a bind that needs its own allowance.
             binds: _,
-            // There are no quotas, and a deployer may use every node.
+            // A deployer may use every node, and all that it has.
             resources:
                 ResourceRequirements {
                     limits: _,
@@ -111,6 +115,17 @@ impl<'a> Check<'a> {
         let what = "reserve generic resources, which can bring devices along";
         self.admins_only(!generic_resources.is_empty(), "Resources.GenericResources", what);
         readiness.iter().chain(liveness).for_each(stays_in_task);
+    }
+
+    /// A service keeps a longer one that it has, which does not lock its stack.
+    fn stop_grace_period(&mut self, spec: &ServiceSpec) {
+        let period = |spec: &ServiceSpec| spec.task.container.stop_grace_period_ns;
+        if self.is_stored() || self.is_rollback() || period(spec) <= Some(STOP_GRACE_NS_MAX) {
+            return;
+        }
+        let had = self.own_service(&spec.name).and_then(|own| own.specs().filter_map(period).max());
+        let what = "give a task more than an hour to stop";
+        self.admins_only(period(spec) > had, "StopGracePeriod", what);
     }
 
     /// `Apart` binds the other service too, and `Near` tells where it runs.
