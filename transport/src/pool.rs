@@ -44,13 +44,13 @@ impl Link {
     }
 }
 
-/// See [`Link::in_use`].
-pub(crate) struct InUse<T> {
-    half: T,
-    _user: Arc<()>,
+/// A half of a call, with something that counts it for as long as it exists.
+pub(crate) struct InUse<T, U = Arc<()>> {
+    pub(crate) half: T,
+    pub(crate) _user: U,
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for InUse<T> {
+impl<T: AsyncRead + Unpin, U: Unpin> AsyncRead for InUse<T, U> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -10,7 +10,8 @@
 //! a blocking thread. `compute` runs a closure where it is, and moves the other tasks of that
 //! thread away.
 //!
-//! A loop that checks something periodically takes its pauses from [`beat`].
+//! A loop that checks something periodically takes its pauses from [`beat`]. [`semaphores`] bounds
+//! the work of each user by itself.
 
 #![forbid(unsafe_code)]
 #![expect(
@@ -20,6 +21,7 @@
 
 pub mod beat;
 pub mod runtime;
+pub mod semaphores;
 
 use std::any::Any;
 use std::marker::PhantomData;

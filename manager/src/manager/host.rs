@@ -30,6 +30,9 @@ impl Host {
         events::start(context, events);
         let directory = Arc::new(StoreDirectory { store: context.store.clone(), mesh });
         let others = Some(OtherNodes { directory, calls, long_calls });
-        Sources { nodes: Nodes { own_id: Some(node_id), own: own_node, others }, registries }
+        Sources {
+            nodes: Nodes { own_id: Some(node_id), own: own_node, others, share: None },
+            registries,
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! What a request that its route has refused says about its object, outside of its path. No handler
 //! will read it.
 
-use crate::request::BODY_BYTES_MAX;
 use axum::body::{Body, to_bytes};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -9,6 +8,8 @@ use serde_json::Value;
 use shoal_model::netstate::STACK_LABEL;
 use std::time::Duration;
 
+/// Any login can have hundreds of requests refused at once, so a longer body is not looked at.
+const BODY_BYTES_MAX: usize = 128 << 10;
 /// A refusal does not wait longer for the body of its request.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(2);
 

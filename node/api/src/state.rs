@@ -7,6 +7,7 @@ use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
 use crate::turns::Turns;
 use shoal_engine::EngineHandle;
 use shoal_history::events::NodeEvents;
+use shoal_transport::query::{CallShare, Nodes};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -68,6 +69,15 @@ impl Api {
     /// what it may see and do.
     pub(crate) const fn engine_unchecked(&self) -> &EngineHandle {
         &self.engine.0
+    }
+
+    /// The way to ask nodes, within the caller's share of calls.
+    pub(crate) fn nodes(&self) -> Nodes {
+        let share = (!self.caller.is_admin()).then(|| CallShare {
+            all: Arc::clone(&self.turns.node_calls),
+            user: Arc::clone(&self.caller.name),
+        });
+        Nodes { share, ..self.control.nodes() }
     }
 
     /// The caller as events name them: by the name of the login, or else as `USER@NODE`.

@@ -1,13 +1,18 @@
 //! Bounds the requests of callers who are not root that are worked on at a time.
 //!
 //! One request may copy every task of the cluster, walk the files of every container, or call every
-//! node. A response that streams gives up its turn once its headers are ready.
+//! node. A response that follows something gives up its turn once its headers are ready.
 
 use crate::caller::Caller;
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use axum::body::{Body, HttpBody as _};
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::{TryStreamExt as _, stream};
+use http::HeaderValue;
+use http::header::CONTENT_LENGTH;
+use shoal_spawn::semaphores::{Permit, Semaphores};
+use shoal_transport::query::CallShares;
+use std::sync::Arc;
 
 /// For all clients of the read-only socket together.
 const READER_TURNS: usize = 8;
@@ -15,57 +20,86 @@ const READER_TURNS: usize = 8;
 const TEAM_TURNS: usize = 24;
 /// For one of them, so that a request that stalls keeps only its own identity waiting.
 const IDENTITY_TURNS: usize = 4;
+/// The questions to the leader that are under way for one of them. A stream has no turn, and may
+/// ask many times a second.
+const IDENTITY_QUESTIONS: usize = 8;
+/// A longer answer keeps its identity's turn until it is sent, and is sent in pieces of this size.
+const SHORT_ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// The queues of one daemon. Readers and the team have separate ones, so neither can starve the
 /// other.
 pub(crate) struct Turns {
-    readers: Arc<Semaphore>,
-    team: Arc<Semaphore>,
-    /// Only the identities that have requests now.
-    identities: Mutex<BTreeMap<Arc<str>, Weak<Semaphore>>>,
+    readers: Semaphores<()>,
+    team: Semaphores<()>,
+    identities: Semaphores<Arc<str>>,
+    questions: Semaphores<Arc<str>>,
+    /// The builds of each identity, from the upload to the end. They leave the builder a turn for
+    /// others, however many stacks the identity has.
+    pub(crate) builds: Semaphores<Arc<str>>,
+    pub(crate) node_calls: Arc<CallShares>,
 }
 
 /// Ends when it is dropped.
 pub(crate) struct Turn {
-    _permits: Vec<OwnedSemaphorePermit>,
+    /// `None` for a reader.
+    own: Option<Permit>,
+    _shared: Permit,
 }
 
 impl Turns {
     pub(crate) fn new() -> Self {
         Self {
-            readers: Arc::new(Semaphore::new(READER_TURNS)),
-            team: Arc::new(Semaphore::new(TEAM_TURNS)),
-            identities: Mutex::default(),
+            readers: Semaphores::new(READER_TURNS),
+            team: Semaphores::new(TEAM_TURNS),
+            identities: Semaphores::new(IDENTITY_TURNS),
+            questions: Semaphores::new(IDENTITY_QUESTIONS),
+            builds: Semaphores::new(shoal_build::builds_at_once() * 3 / 4),
+            node_calls: Arc::default(),
         }
     }
 
     /// Waits for the caller's turn. `None` at once if this request needs none. The port bounds
     /// strangers by itself.
     pub(crate) async fn take(&self, caller: &Caller, path: &str) -> Option<Turn> {
-        let queues = if caller.is_reader() && !is_free_for_readers(path) {
-            vec![Arc::clone(&self.readers)]
-        } else if caller.is_admin() || caller.is_stranger() || is_free_for_team(path) {
-            return None;
-        } else {
-            vec![self.of_identity(&caller.name), Arc::clone(&self.team)]
-        };
-        let mut permits = Vec::new();
-        for queue in queues {
-            // Acquiring fails only if the semaphore is closed, and nothing closes it.
-            permits.extend(queue.acquire_owned().await);
+        if caller.is_reader() && !is_free_for_readers(path) {
+            return Some(Turn { own: None, _shared: self.readers.take(()).await });
         }
-        Some(Turn { _permits: permits })
+        if caller.is_admin() || caller.is_stranger() || is_free_for_team(path) {
+            return None;
+        }
+        let own = Some(self.identities.take(Arc::clone(&caller.name)).await);
+        Some(Turn { own, _shared: self.team.take(()).await })
     }
 
-    fn of_identity(&self, name: &Arc<str>) -> Arc<Semaphore> {
-        let mut identities = self.identities.lock();
-        if let Some(queue) = identities.get(name).and_then(Weak::upgrade) {
-            return queue;
+    /// Waits until the caller may ask the leader one more question.
+    pub(crate) async fn question(&self, caller: &Caller) -> Option<Permit> {
+        if caller.is_admin() || caller.is_stranger() {
+            return None;
         }
-        identities.retain(|_, queue| queue.strong_count() > 0);
-        let queue = Arc::new(Semaphore::new(IDENTITY_TURNS));
-        identities.insert(Arc::clone(name), Arc::downgrade(&queue));
-        queue
+        Some(self.questions.take(Arc::clone(&caller.name)).await)
+    }
+}
+
+impl Turn {
+    /// Ends the turn, or lets a long answer keep it. A client that reads none of its answers would
+    /// otherwise fill the memory with them.
+    pub(crate) fn end_with(self, mut response: Response, path: &str) -> Response {
+        let length = response.body().size_hint().exact();
+        // The list of tasks is in memory too, although it is encoded while it is sent.
+        let is_long = length.map_or(path == "/tasks", |it| it > SHORT_ANSWER_BYTES_MAX as u64);
+        let Some(permit) = self.own.filter(|_| is_long) else { return response };
+        if let Some(length) = length {
+            response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(length));
+        }
+        // The server would take one large piece at once, and drop the body before that is sent.
+        let pieces = move |mut rest: Bytes| {
+            let _held = &permit;
+            stream::iter(std::iter::from_fn(move || {
+                let piece = rest.split_to(rest.len().min(SHORT_ANSWER_BYTES_MAX));
+                (!piece.is_empty()).then(|| Ok::<_, axum::Error>(Bytes::copy_from_slice(&piece)))
+            }))
+        };
+        response.map(|body| Body::from_stream(body.into_data_stream().map_ok(pieces).try_flatten()))
     }
 }
 
@@ -75,8 +109,8 @@ fn is_free_for_readers(path: &str) -> bool {
     path == "/_ping" || (path.starts_with("/containers/") && path.ends_with("/stats"))
 }
 
-/// The requests of one build wait for each other, so in a queue they could wait forever. The
-/// builder has its own bounds.
+/// The requests of one build wait for each other, so in a queue they could wait forever. Builds
+/// have turns of their own.
 fn is_free_for_team(path: &str) -> bool {
     matches!(path, "/_ping" | "/build" | "/build/cancel" | "/session" | "/grpc")
         || path.starts_with("/shoal/v1/build/contexts/")
@@ -102,6 +136,21 @@ mod tests {
         assert!(
             !["/tasks", "/tasks/stats", "/containers/json"].into_iter().any(is_free_for_readers)
         );
+    }
+
+    #[test]
+    fn a_long_answer_keeps_its_turn_until_it_is_read() {
+        let (turns, ann) = (Turns::new(), viewer("ann"));
+        let answer = |bytes: usize| {
+            let turn = turns.take(&ann, "/services").now_or_never()??;
+            Some(turn.end_with(Response::new(Body::from(vec![0_u8; bytes])), "/services"))
+        };
+        let short: Vec<_> = (0..9).filter_map(|_| answer(100)).collect();
+        let mut long: Vec<_> = (0..9).filter_map(|_| answer(100_000)).collect();
+        assert_eq!([short.len(), long.len()], [9, IDENTITY_TURNS]);
+        let read = axum::body::to_bytes(long.pop().unwrap().into_body(), usize::MAX);
+        assert_eq!(read.now_or_never().unwrap().unwrap().len(), 100_000);
+        assert!(answer(100).is_some());
     }
 
     #[test]

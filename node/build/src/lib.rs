@@ -83,3 +83,4 @@ pub use options::{
     Attest, BuildOptions, CacheExport, CachePlace, KeepContainers, NamedContext, OptionError,
     PLATFORMS_MAX, Progress, StepEvent,
 };
+pub use turns::builds_at_once;

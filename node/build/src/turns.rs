@@ -1,61 +1,44 @@
 //! Bounds the builds for stacks that run on a node at once. An admin's other builds never wait.
 
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use shoal_spawn::semaphores::{Permit, Semaphores};
 
 /// A node with more cores runs one build for each.
 const BUILDS_AT_ONCE_MIN: usize = 4;
 
+/// How many builds for stacks this node runs at a time.
+pub fn builds_at_once() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).max(BUILDS_AT_ONCE_MIN)
+}
+
 /// The queue of the builds for stacks. One stack gets at most half of the turns, so that others
 /// pass it.
 pub(crate) struct Turns {
-    all: Arc<Semaphore>,
-    per_stack: usize,
-    stacks: Mutex<BTreeMap<String, Weak<Semaphore>>>,
+    all: Semaphores<()>,
+    stacks: Semaphores<String>,
 }
 
 /// Lets one build run until it is dropped.
 pub(crate) struct Turn {
-    _permits: [Option<OwnedSemaphorePermit>; 2],
+    _permits: [Permit; 2],
 }
 
 impl Turns {
     pub(crate) fn of_machine() -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Self::new(cores.max(BUILDS_AT_ONCE_MIN))
+        Self::new(builds_at_once())
     }
 
-    fn new(count: usize) -> Self {
-        Self {
-            all: Arc::new(Semaphore::new(count)),
-            per_stack: count / 2,
-            stacks: Mutex::default(),
-        }
+    const fn new(count: usize) -> Self {
+        Self { all: Semaphores::new(count), stacks: Semaphores::new(count / 2) }
     }
 
     /// Waits for a turn, in the order of arrival.
     pub(crate) async fn take(&self, stack: &str) -> Turn {
-        // Nothing closes the semaphores.
-        let own = self.of_stack(stack).acquire_owned().await.ok();
-        Turn { _permits: [own, Arc::clone(&self.all).acquire_owned().await.ok()] }
+        Turn { _permits: [self.stacks.take(stack.to_owned()).await, self.all.take(()).await] }
     }
 
     /// A turn, if there is one without waiting.
     pub(crate) fn try_take(&self, stack: &str) -> Option<Turn> {
-        let own = self.of_stack(stack).try_acquire_owned().ok()?;
-        let shared = Arc::clone(&self.all).try_acquire_owned().ok()?;
-        Some(Turn { _permits: [Some(own), Some(shared)] })
-    }
-
-    fn of_stack(&self, stack: &str) -> Arc<Semaphore> {
-        let mut stacks = self.stacks.lock();
-        stacks.retain(|_, turns| turns.strong_count() > 0);
-        let known = stacks.get(stack).and_then(Weak::upgrade);
-        let turns = known.unwrap_or_else(|| Arc::new(Semaphore::new(self.per_stack)));
-        stacks.insert(stack.to_owned(), Arc::downgrade(&turns));
-        turns
+        Some(Turn { _permits: [self.stacks.try_take(stack.to_owned())?, self.all.try_take(())?] })
     }
 }
 

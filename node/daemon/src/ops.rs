@@ -175,6 +175,7 @@ impl ControlOps for Daemon {
             own_id: self.local().node_id,
             own: Arc::new(self.this_node_now()),
             others: None,
+            share: None,
         })
     }
 }

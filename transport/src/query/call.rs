@@ -1,10 +1,12 @@
 //! The frames of one question, at both ends.
 
+use crate::pool::InUse;
 use crate::stream::{ReadHalf, Refused, RpcSender, RpcStream, StreamError, WriteHalf};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_model::error::{chain, printable};
 use shoal_model::query::NodeQuery;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_spawn::semaphores::Permit;
 
 /// How much of a node's error message is kept.
 const ERROR_LENGTH_MAX: usize = 1_024;
@@ -16,6 +18,8 @@ type Answers<T> = BoxStream<'static, Result<T, RpcError>>;
 pub struct Call<Q> {
     pub(super) query: Q,
     pub(super) stream: RpcStream,
+    /// They count the call in its user's share.
+    pub(super) permits: Option<[Permit; 2]>,
 }
 
 impl<Q: NodeQuery> Call<Q> {
@@ -39,12 +43,14 @@ impl<Q: NodeQuery> Call<Q> {
     /// sender is dropped.
     pub fn split(self) -> (RpcSender, Answers<Q::Answer>) {
         let (sender, receiver) = self.stream.split();
-        let answers =
-            stream::try_unfold((self.query, receiver), |(query, mut receiver)| async move {
+        let answers = stream::try_unfold(
+            (self.query, receiver, self.permits),
+            |(query, mut receiver, permits)| async move {
                 let frame = receiver.recv().await.map_err(|err| broken(&err))?;
                 let answer = frame.map(|frame| checked(&query, frame)).transpose()?;
-                Ok(answer.map(|answer| (answer, (query, receiver))))
-            });
+                Ok(answer.map(|answer| (answer, (query, receiver, permits))))
+            },
+        );
         (sender, answers.boxed())
     }
 
@@ -53,7 +59,9 @@ impl<Q: NodeQuery> Call<Q> {
     /// # Errors
     /// The call broke.
     pub async fn into_bytes(self) -> Result<(ReadHalf, WriteHalf), RpcError> {
-        self.stream.into_bytes().await.map_err(|err| broken(&err))
+        let (half, write) = self.stream.into_bytes().await.map_err(|err| broken(&err))?;
+        let read: ReadHalf = Box::new(InUse { half, _user: self.permits });
+        Ok((read, write))
     }
 }
 

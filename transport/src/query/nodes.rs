@@ -1,6 +1,7 @@
 //! Brings a question to a node, and keeps its deadline.
 
 use super::call::{Call, broken, checked, unavailable};
+use super::shares::CallShare;
 use crate::rpc::{Connector, Expect};
 use crate::stream::{RpcStream, StreamError};
 use futures_util::future::{self, BoxFuture};
@@ -59,6 +60,8 @@ pub struct Nodes {
     pub own: Arc<dyn OwnNode>,
     /// `None` unless this node runs a manager.
     pub others: Option<OtherNodes>,
+    /// Set if the questions are those of a user who is no admin.
+    pub share: Option<CallShare>,
 }
 
 impl Nodes {
@@ -171,6 +174,8 @@ impl Nodes {
         node: Option<NodeId>,
         query: Q,
     ) -> Result<Call<Q>, RpcError> {
+        let permits = self.share.as_ref().map(|share| share.take(self.other(node), Q::IS_LONG));
+        let permits = permits.transpose()?;
         let mut stream = match self.other(node) {
             Some(node_id) => {
                 let (connector, location) = self.locate(node_id, &query)?;
@@ -179,7 +184,7 @@ impl Nodes {
             None => self.connect_own(Q::METHOD),
         };
         stream.send(&query.request()).await.map_err(|err| broken(&err))?;
-        Ok(Call { query, stream })
+        Ok(Call { query, stream, permits })
     }
 
     fn connect_own(&self, method: Method) -> RpcStream {

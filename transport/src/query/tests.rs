@@ -96,7 +96,7 @@ fn nodes(ports: &[u16]) -> Nodes {
     let script = Arc::new(Script(ports.to_vec()));
     let others =
         OtherNodes { directory: script.clone(), calls: script.clone(), long_calls: script.clone() };
-    Nodes { own_id: Some(OWN), own: script, others: Some(others) }
+    Nodes { own_id: Some(OWN), own: script, others: Some(others), share: None }
 }
 
 #[tokio::test(start_paused = true)]

@@ -111,8 +111,12 @@ impl Setup {
         let store = world.store.clone();
         let consensus = world.consensus.clone();
         let context = Context::new(store, consensus, clock, Arc::new(CountingIds::default()));
-        let nodes =
-            Nodes { own_id: Some(NodeId::from_bits(1)), own: scripted.clone(), others: None };
+        let nodes = Nodes {
+            own_id: Some(NodeId::from_bits(1)),
+            own: scripted.clone(),
+            others: None,
+            share: None,
+        };
         let sources = Sources { nodes, registries: scripted.clone() };
         shoal_spawn::spawn(automation::run(context, Arc::new(sources)));
         Self { world, scripted }

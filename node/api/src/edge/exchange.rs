@@ -3,7 +3,7 @@
 
 use crate::connections::Connection;
 use crate::edge::table::Table;
-use crate::edge::tunnel;
+use crate::edge::{json_bounds, tunnel};
 use crate::error::{ApiResult, with_v1_body};
 use crate::first_line::FirstLine;
 use crate::handover::{Parking, Socket, Unfinished};
@@ -169,9 +169,8 @@ fn is_about_one_object(path: &str) -> bool {
 async fn schedule(table: Table, api: Api, request: Request) -> Response {
     let uri = request.uri().clone();
     let turn = api.turns.take(&api.caller, uri.path()).await;
-    if turn.is_some() && (api.caller.is_reader() || !is_about_one_object(uri.path())) {
-        return shoal_spawn::poll_blocking(table.answer(api, request)).await;
-    }
+    let is_costly = turn.is_some() && (api.caller.is_reader() || !is_about_one_object(uri.path()));
+    let request = if turn.is_some() { json_bounds::applied_to(request) } else { request };
     let kind = request.headers().get(http::header::CONTENT_TYPE);
     let is_json = kind
         .is_some_and(|kind| kind.as_bytes().to_ascii_lowercase().starts_with(b"application/json"));
@@ -180,5 +179,13 @@ async fn schedule(table: Table, api: Api, request: Request) -> Response {
     let is_large = request.uri().query().is_some_and(|query| query.len() > SMALL_QUERY_BYTES_MAX)
         || (is_json && length.is_none_or(|bytes| bytes > SMALL_BODY_BYTES_MAX));
     let answering = table.answer(api, request);
-    if is_large { shoal_spawn::poll_blocking(answering).await } else { answering.await }
+    let response = if is_costly || is_large {
+        shoal_spawn::poll_blocking(answering).await
+    } else {
+        answering.await
+    };
+    match turn {
+        Some(turn) => turn.end_with(response, uri.path()),
+        None => response,
+    }
 }

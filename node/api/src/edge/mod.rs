@@ -6,6 +6,7 @@
 //! the caller sees.
 
 pub(crate) mod exchange;
+mod json_bounds;
 pub(crate) mod listener;
 pub(crate) mod openapi;
 mod peer;

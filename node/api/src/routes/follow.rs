@@ -261,7 +261,7 @@ impl Follower {
         let oldest = task_ids.iter().map(shown).min().flatten();
         let request =
             LogsRequest { since: self.request.since.max(oldest), task_ids, ..self.request.clone() };
-        let lines = shoal_queries::task_logs(self.api.control.nodes(), node_id, request, further);
+        let lines = shoal_queries::task_logs(self.api.nodes(), node_id, request, further);
         let report = lines.map(|line| line.map_or_else(|err| Report::End(Some(err)), Report::Line));
         let report = report.chain(stream::once(future::ready(Report::End(None))));
         self.reports.push(report.map(move |report| (node_id, report)).boxed());

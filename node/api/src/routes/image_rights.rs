@@ -21,6 +21,10 @@ use tokio_util::sync::CancellationToken;
 /// How often a deployer's build asks whether its stack has been locked.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The images that the stacks of one deployer have on a node. A node announces only so many to its
+/// cluster, and those of others must be among them.
+const IMAGES_MAX: usize = shoal_model::images::HOLDINGS_MAX / 4;
+
 /// Whether the caller is kept to the images of its stacks.
 pub(super) fn is_confined(api: &Api) -> bool {
     !api.caller.is_admin() || tunnel_scope(api).is_some()
@@ -73,6 +77,25 @@ pub(super) async fn build_stack(
             ),
         )),
     }
+}
+
+/// Refuses a further image with so many `names` to a confined caller whose stacks have their share
+/// on this node. An image counts once for each of its names.
+pub(super) fn require_room(api: &Api, names: usize) -> ApiResult<()> {
+    if !is_confined(api) {
+        return Ok(());
+    }
+    // The pattern `*` also covers the stacks of colleagues, and only it matches this name.
+    let most = if deploys(api, Some("*")) { 3 * IMAGES_MAX } else { IMAGES_MAX };
+    let images = api.engine_unchecked().image_store().list();
+    let own = images.iter().filter(|image| deploys(api, image.stack()));
+    if own.map(|image| image.repo_tags.len().max(1)).sum::<usize>() + names.max(1) <= most {
+        return Ok(());
+    }
+    Err(ApiError::bad_request(format!(
+        "your stacks would have over {most} images on this node, a deployer's share: wait until \
+         unused ones are removed, or an admin can remove some there with `shoal image rm`"
+    )))
 }
 
 /// Cancels `build` once the caller may no longer build for `stack`. A deployer chooses how long its

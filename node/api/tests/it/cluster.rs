@@ -414,7 +414,7 @@ impl ControlOps for FakeCluster {
     }
 
     fn nodes(&self) -> Nodes {
-        Nodes { own_id: None, own: std::sync::Arc::new(Silent), others: None }
+        Nodes { own_id: None, own: std::sync::Arc::new(Silent), others: None, share: None }
     }
 }
 

@@ -13,6 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 /// One identity may have this share of all connections: a quarter.
 const IDENTITY_SHARE: usize = 4;
+/// This share of them is kept for admins: an eighth.
+const ADMIN_SHARE: usize = 8;
 
 /// The client of one connection.
 pub(super) struct Peer {
@@ -42,7 +44,7 @@ impl Peer {
     pub(super) fn log_in(&self, login: &Authenticated, slots: &Arc<Slots>) -> ApiResult<()> {
         let (name, mut slot) = (login.access.name(), self.slot.lock());
         if slot.as_ref().is_none_or(|held| held.name != name) {
-            *slot = Some(slots.take(name)?);
+            *slot = Some(slots.take(name, login.access.is_admin())?);
         }
         self.login.send_if_modified(|latest| latest.replace(login.clone()).as_ref() != Some(login));
         self.logged_in.cancel();
@@ -80,7 +82,7 @@ impl Slots {
         Self { connections_max, held: Mutex::default() }
     }
 
-    fn take(self: &Arc<Self>, name: &str) -> ApiResult<Slot> {
+    fn take(self: &Arc<Self>, name: &str, is_admin: bool) -> ApiResult<Slot> {
         let mut held = self.held.lock();
         let own = held.get(name).copied().unwrap_or(0);
         if own >= self.connections_max / IDENTITY_SHARE {
@@ -89,8 +91,9 @@ impl Slots {
                  terminals and followed logs"
             )));
         }
-        if held.values().sum::<usize>() >= self.connections_max {
-            let most = self.connections_max;
+        let kept = if is_admin { 0 } else { self.connections_max / ADMIN_SHARE };
+        let most = self.connections_max - kept;
+        if held.values().sum::<usize>() >= most {
             return Err(ApiError::unavailable(format!(
                 "this manager's access port is at its limit of {most} connections: try again later"
             )));
@@ -114,11 +117,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_identity_cannot_take_all_connections() {
+    fn one_identity_cannot_take_all_connections_nor_the_team_those_of_admins() {
         let slots = Arc::new(Slots::new(8));
-        let take_all = |name| Vec::from_iter((0..9).filter_map(|_| slots.take(name).ok()));
-        let held = ["a", "b", "c", "d", "e"].map(take_all);
-        assert_eq!(held.each_ref().map(Vec::len), [2, 2, 2, 2, 0]);
+        let take_all = |name: &str| {
+            Vec::from_iter((0..9).filter_map(|_| slots.take(name, name == "admin").ok()))
+        };
+        let held = ["a", "b", "c", "d", "e", "admin"].map(take_all);
+        assert_eq!(held.each_ref().map(Vec::len), [2, 2, 2, 1, 0, 1]);
         drop(held);
         assert!(slots.held.lock().is_empty());
     }

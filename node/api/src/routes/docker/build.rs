@@ -9,7 +9,7 @@ use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::{Params, passes};
 use crate::routes::image_rights::{
-    build_scope, build_stack, cancel_if_locked, is_confined, session_key,
+    build_scope, build_stack, cancel_if_locked, is_confined, require_room, session_key,
 };
 use crate::state::Api;
 use crate::stream::json_line;
@@ -67,13 +67,14 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     }
     let (mut options, job) = read_request(&api, id, &params, request.headers())?;
     // The body is dropped when the client leaves.
-    let guard = job.cancel.clone().drop_guard();
+    let guard = (build_turn(&api).await, job.cancel.clone().drop_guard());
     let session = solve::session(&api.buildkit, &job).await?;
     solve::complete(&mut options, &job, session.clone())?;
     let stack = build_stack(&api, params.get("stack"), &options.names).await?;
     let first_name = options.names.first().map(shoal_image::Reference::familiar);
     api.audit.object(&first_name.unwrap_or_default(), stack.as_deref());
     if let Some(stack) = &stack {
+        require_room(&api, options.names.len())?;
         shoal_build::confine(&mut options, build_scope(&api, stack.clone()).await?)?;
         cancel_if_locked(&api, stack, &job.cancel);
     }
@@ -124,6 +125,14 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     });
     let steps = steps.filter(move |_| std::future::ready(!quiet));
     Ok(answer(steps.chain(end.flat_map(stream::iter)).boxed()))
+}
+
+/// Waits while a confined caller has its share of this node's builds.
+async fn build_turn(api: &Api) -> Option<shoal_spawn::semaphores::Permit> {
+    if !is_confined(api) {
+        return None;
+    }
+    Some(api.turns.builds.take(Arc::clone(&api.caller.name)).await)
 }
 
 /// The id by which other requests refer to a build. A confined caller can't choose it, and so meets

@@ -121,7 +121,7 @@ fn node_logs(
     let first = request.task_ids.first().copied().unwrap_or_default();
     // Nothing is followed, so nothing comes later.
     let (_, further) = mpsc::channel(1);
-    let lines = shoal_queries::task_logs(api.control.nodes(), node_id, request, further);
+    let lines = shoal_queries::task_logs(api.nodes(), node_id, request, further);
     let about = move |task_id: TaskId| {
         let (service_id, task_id) =
             shown.get(&task_id).copied().unwrap_or((ServiceId::MIN, task_id));

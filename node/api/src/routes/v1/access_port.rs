@@ -60,7 +60,7 @@ async fn close(api: Api, _: V1) -> ApiResult<wire::PortReport> {
 async fn report(api: &Api) -> ApiResult<wire::PortReport> {
     let view = ask(api, GetAccessPort).await?;
     let question = CheckAccessPort { expected: view.is_open.then(|| (view.number, view.pin())) };
-    let nodes = api.control.nodes();
+    let nodes = api.nodes();
     let mut asked = Vec::new();
     // A port that was never open has no listener, and the managers may be too old to know the
     // question.

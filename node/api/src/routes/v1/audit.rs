@@ -102,7 +102,7 @@ fn keepers(api: &Api) -> Vec<Arc<Peer>> {
 
 async fn status(api: Api, _: V1) -> ApiResult<wire::AuditStatus> {
     require_manager(&api)?;
-    let (settings, nodes, peers) = (settings(&api), api.control.nodes(), keepers(&api));
+    let (settings, nodes, peers) = (settings(&api), api.nodes(), keepers(&api));
     let mut asked = Vec::new();
     for peer in &peers {
         asked.push(nodes.ask(peer.id, &ReadAuditState));
@@ -241,7 +241,7 @@ impl Search {
         for peer in keepers(&self.api) {
             let after = self.places.get(&peer.id).and_then(|place| place.after);
             let query = Query { after, is_backwards: tail.is_some(), ..self.query.clone() };
-            let items = items(self.api.control.nodes(), peer.id, query, tail);
+            let items = items(self.api.nodes(), peer.id, query, tail);
             answers.push(items.map(move |item| (Arc::clone(&peer), item)).boxed());
         }
         let mut merged = by_time(answers, |(_, item): &(Arc<Peer>, Item)| match item {

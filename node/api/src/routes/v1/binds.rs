@@ -37,7 +37,7 @@ pub(super) async fn warnings(api: &Api, binds: &[NeededBind]) -> Vec<String> {
 }
 
 async fn missing_on(api: &Api, id: NodeId, paths: Vec<String>) -> (NodeId, Vec<String>) {
-    let answer = api.control.nodes().ask(Some(id), &FindMissingPaths(paths)).await;
+    let answer = api.nodes().ask(Some(id), &FindMissingPaths(paths)).await;
     (id, answer.unwrap_or_default())
 }
 

@@ -8,7 +8,7 @@ use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
-use crate::routes::image_rights::build_stack;
+use crate::routes::image_rights::{build_stack, require_room};
 use crate::state::Api;
 use futures_util::future::join_all;
 use shoal_build::PLATFORMS_MAX;
@@ -101,6 +101,7 @@ async fn combine(api: Api, call: V1<BuildQuery, Combination>) -> ApiResult<Combi
     let stack = build_stack(&api, call.query.stack.as_deref(), &names).await?;
     let stack = stack.as_deref();
     if let Some(stack) = stack {
+        require_room(&api, names.len())?;
         names.iter().try_for_each(|name| shoal_build::check_name(stack, name))?;
         part_name = name_in(stack, &part_name).map_err(|err| ApiError::field("stack", err))?;
     }

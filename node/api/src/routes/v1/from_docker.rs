@@ -62,7 +62,7 @@ async fn existing_data(api: Api, call: V1<(), WantedVolumes>) -> ApiResult<Exist
     let request = DockerRequest::ExistingData(WantedVolumes { mounts });
     let question = AskDocker::<Vec<UnadoptedData>>::new(call.name, request);
     let nodes = known_nodes(&api)?;
-    for (node, answer) in api.control.nodes().ask_all(&nodes, &question).await {
+    for (node, answer) in api.nodes().ask_all(&nodes, &question).await {
         all.silent_nodes.extend(answer.is_err().then(|| node.display_name()));
         for mut data in answer.into_iter().flatten().filter(counts) {
             data.node = node.display_name();
@@ -87,7 +87,7 @@ async fn survey(api: Api, call: V1<(), SurveyRequest>) -> ApiResult<Vec<DockerSu
     let question = AskDocker::<DockerSurvey>::new(call.name, DockerRequest::Survey(call.body));
     let nodes = known_nodes(&api)?;
     let mut all = Vec::new();
-    for (node, answer) in api.control.nodes().ask_all(&nodes, &question).await {
+    for (node, answer) in api.nodes().ask_all(&nodes, &question).await {
         let found = answer
             .unwrap_or_else(|err| DockerSurvey { error: Some(err.message), ..Default::default() });
         all.push(DockerSurvey { node_id: node.id.to_string(), node: node.display_name(), ..found });

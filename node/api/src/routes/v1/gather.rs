@@ -162,7 +162,7 @@ impl Gathering {
             return None;
         }
         let query = Query { swarm_only, ..query };
-        Some(shoal_queries::events(self.api.control.nodes(), peer.id, query))
+        Some(shoal_queries::events(self.api.nodes(), peer.id, query))
     }
 
     fn receive(&mut self, (peer, frame): Report) -> Option<EventLine> {

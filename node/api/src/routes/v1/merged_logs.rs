@@ -182,7 +182,7 @@ fn past(
     let asked = LogsRequest { task_ids, follow: false, ..request.clone() };
     let removed_of = request.removed_of.clone();
     // Nothing is followed, so no further task comes.
-    let lines = shoal_queries::task_logs(api.control.nodes(), node_id, asked, mpsc::channel(1).1);
+    let lines = shoal_queries::task_logs(api.nodes(), node_id, asked, mpsc::channel(1).1);
     let task_line = peers::within(lines, wait_max, wait_per_line).filter_map(move |line| {
         let source = match &line {
             Ok(line) => match line.removed_from {

@@ -6,7 +6,7 @@ use crate::edge::table::Route;
 use crate::edge::v1::{query, v1_raw};
 use crate::error::ApiResult;
 use crate::json::Json;
-use crate::routes::image_rights::build_stack;
+use crate::routes::image_rights::{build_stack, require_room};
 use crate::state::Api;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
@@ -20,6 +20,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn upload(State(api): State<Api>, Path(stack): Path<String>, request: Request) -> ApiResult {
     build_stack(&api, Some(&stack), &[]).await?;
+    require_room(&api, 1)?;
     let FilesQuery { path, tag } = query(request.uri())?;
     let name = shoal_engine::new_tag(&format!("{}:{tag}", repository(&stack, &path)))?;
     shoal_build::check_name(&stack, &name)?;

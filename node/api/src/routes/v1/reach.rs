@@ -197,7 +197,7 @@ async fn open(
     node_id: NodeId,
     question: ReachTask,
 ) -> Result<(ReadHalf, WriteHalf), RpcError> {
-    let ((), call) = api.control.nodes().open_confirmed(Some(node_id), question).await?;
+    let ((), call) = api.nodes().open_confirmed(Some(node_id), question).await?;
     call.into_bytes().await
 }
 

@@ -81,7 +81,7 @@ pub(super) async fn list(
         volume: key.volume.clone(),
         opens_within: None,
     });
-    let nodes = api.control.nodes();
+    let nodes = api.nodes();
     on_a_reader(api, key, reader, |node_id| nodes.ask(Some(node_id), &question)).await
 }
 
@@ -95,7 +95,7 @@ async fn look_up_one(api: &Api, lookup: Lookup) -> (String, Result<Vec<ListedBac
     let Lookup { node_id, query } = lookup;
     let key = ListKey { repository: query.repository.clone(), volume: query.volume.clone() };
     let question = ListBackups(query);
-    let nodes = api.control.nodes();
+    let nodes = api.nodes();
     let mut answer = nodes.ask(Some(node_id), &question).await;
     let is_folder = matches!(
         RepositoryLocation::parse(&key.repository.location),

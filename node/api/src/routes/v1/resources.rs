@@ -47,7 +47,7 @@ async fn history(api: Api, call: V1<UsageQuery>) -> ApiResult<UsageHistory> {
         None => Some(known_nodes(&api)?),
     };
     let Some(wanted) = wanted else {
-        let own = api.control.nodes().ask(None, &question).await?;
+        let own = api.nodes().ask(None, &question).await?;
         return Ok(merge(
             &question.query,
             vec![(api.engine_unchecked().info().await?.hostname, own)],
@@ -108,7 +108,7 @@ async fn ask_each<Q: NodeQuery>(
 ) -> (Vec<(String, Q::Answer)>, Vec<UsageGap>) {
     let mut answers = Vec::new();
     let mut silent_nodes = Vec::new();
-    for (node, answer) in api.control.nodes().ask_all(nodes, question).await {
+    for (node, answer) in api.nodes().ask_all(nodes, question).await {
         let name = node.display_name();
         match answer {
             Ok(answer) => answers.push((name, answer)),
@@ -194,6 +194,6 @@ pub(super) async fn ask_named<Q: NodeQuery>(
     question: &Q,
 ) -> ApiResult<Q::Answer> {
     let node_id = find(api, name)?.map(|node| node.id);
-    let answer = api.control.nodes().ask(node_id, question).await;
+    let answer = api.nodes().ask(node_id, question).await;
     Ok(answer.map_err(|err| RpcError::new(err.code, format!("node `{name}`: {err}")))?)
 }

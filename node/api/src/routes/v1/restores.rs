@@ -333,8 +333,7 @@ async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
     let query = FileQuery { repository, credentials, snapshot: backup.snapshot.clone(), path };
     // The first chunk is awaited, so that a missing file is an ordinary error.
     let open = async |node_id| {
-        let mut parts =
-            api.control.nodes().open(Some(node_id), ReadBackupFile(query.clone())).await?;
+        let mut parts = api.nodes().open(Some(node_id), ReadBackupFile(query.clone())).await?;
         Ok((next_chunk(&mut parts).await?, parts))
     };
     let (first, parts) = repositories::on_a_reader(&api, &key, reader, open).await?;

@@ -166,7 +166,7 @@ async fn net_check(api: Api, _: V1) -> ApiResult<mesh::MeshCheck> {
         catch_up(&mut known, &ask(&api, NetworkCheck).await?);
     }
     let nodes = nodes_by_name(&api).await?;
-    let reports = api.control.nodes().ask_all(&nodes, &CheckNetwork).await;
+    let reports = api.nodes().ask_all(&nodes, &CheckNetwork).await;
     let checks = reports.into_iter().map(|(node, report)| {
         write_check(node, known.iter().find(|view| view.node_id == node.id), report)
     });
@@ -245,7 +245,7 @@ async fn usage(api: Api, _: V1) -> ApiResult<Vec<usage::NodeUsage>> {
         (Some(service), Some(names)) => names.contains(service),
         (_, visible) => visible.is_none(),
     };
-    let mut readings = api.control.nodes().ask_all(&nodes, &ReadUsage).await;
+    let mut readings = api.nodes().ask_all(&nodes, &ReadUsage).await;
     for reading in readings.iter_mut().filter_map(|(_, reading)| reading.as_mut().ok()) {
         reading.containers.retain(is_seen);
     }

@@ -1,0 +1,46 @@
+//! One semaphore for each key, so that whoever uses up its own permits keeps nobody else waiting.
+
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The same number of permits for every key. A key is forgotten once nobody holds or awaits one.
+pub struct Semaphores<K> {
+    permits: usize,
+    used: Mutex<BTreeMap<K, Weak<Semaphore>>>,
+}
+
+/// Is given back when it is dropped.
+pub struct Permit {
+    _held: Option<OwnedSemaphorePermit>,
+}
+
+impl<K: Ord> Semaphores<K> {
+    /// Each key has this many permits.
+    pub const fn new(permits: usize) -> Self {
+        Self { permits, used: Mutex::new(BTreeMap::new()) }
+    }
+
+    /// Waits for a permit, in the order of arrival.
+    pub async fn take(&self, key: K) -> Permit {
+        // Acquiring fails only if the semaphore is closed, and nothing closes it.
+        Permit { _held: self.of(key).acquire_owned().await.ok() }
+    }
+
+    /// A permit, if there is one without waiting.
+    pub fn try_take(&self, key: K) -> Option<Permit> {
+        Some(Permit { _held: Some(self.of(key).try_acquire_owned().ok()?) })
+    }
+
+    fn of(&self, key: K) -> Arc<Semaphore> {
+        let mut used = self.used.lock();
+        if let Some(known) = used.get(&key).and_then(Weak::upgrade) {
+            return known;
+        }
+        used.retain(|_, semaphore| semaphore.strong_count() > 0);
+        let new = Arc::new(Semaphore::new(self.permits));
+        used.insert(key, Arc::downgrade(&new));
+        new
+    }
+}

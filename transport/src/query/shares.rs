@@ -1,0 +1,63 @@
+//! Keeps users who are no admins from holding all the calls that a manager can have to a node.
+//!
+//! A node takes 256 ordinary calls of each manager, and 128 tunnels of all managers together. The
+//! leader's own questions and those of admins need some of them.
+
+use shoal_model::NodeId;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_spawn::semaphores::{Permit, Semaphores};
+use std::sync::Arc;
+
+/// The calls of one user to one node. All users together have twice as many.
+const CALLS_PER_USER_MAX: usize = 96;
+/// The same for long calls.
+const LONG_CALLS_PER_USER_MAX: usize = 40;
+
+/// Counts the open calls that one manager has made for such users.
+pub struct CallShares {
+    ordinary: OpenCalls,
+    long: OpenCalls,
+}
+
+/// The part of [`CallShares`] that one user has.
+#[derive(Clone)]
+pub struct CallShare {
+    pub all: Arc<CallShares>,
+    pub user: Arc<str>,
+}
+
+struct OpenCalls {
+    of_user: Semaphores<(Arc<str>, Option<NodeId>)>,
+    of_team: Semaphores<Option<NodeId>>,
+}
+
+impl Default for CallShares {
+    fn default() -> Self {
+        let calls = |count: usize| OpenCalls {
+            of_user: Semaphores::new(count),
+            of_team: Semaphores::new(2 * count),
+        };
+        Self { ordinary: calls(CALLS_PER_USER_MAX), long: calls(LONG_CALLS_PER_USER_MAX) }
+    }
+}
+
+impl CallShare {
+    /// Counts one more call, until the permits are dropped.
+    pub(super) fn take(
+        &self,
+        node: Option<NodeId>,
+        is_long: bool,
+    ) -> Result<[Permit; 2], RpcError> {
+        let (calls, what) = match is_long {
+            true => (&self.all.long, "terminals, copies and forwarded connections"),
+            false => (&self.all.ordinary, "streams of logs and events"),
+        };
+        let full = |who: &str| {
+            let text = format!("{who} have too many {what} open to it: close some");
+            RpcError::new(ErrorCode::Unavailable, text)
+        };
+        let own =
+            calls.of_user.try_take((Arc::clone(&self.user), node)).ok_or_else(|| full("you"))?;
+        Ok([own, calls.of_team.try_take(node).ok_or_else(|| full("deployers and viewers"))?])
+    }
+}
