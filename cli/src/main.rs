@@ -2,6 +2,7 @@
 
 mod allocator;
 mod daemon;
+mod editor;
 #[cfg(test)]
 mod guides;
 #[cfg(test)]
@@ -33,6 +34,7 @@ fn main() -> ExitCode {
     match shim_bundle(std::env::args_os()) {
         Some(bundle) => shim(bundle),
         None => daemon::run_if_invoked(SERVE_PAGE)
+            .or_else(editor::run_if_invoked)
             .unwrap_or_else(|| shoal_client::main(Some(SERVER), PAGE)),
     }
 }

@@ -83,7 +83,7 @@ mod volume_programs;
 mod wait;
 
 pub use error::usage;
-pub use ui::{PageFiles, serve_page};
+pub use ui::{EDITOR_MODE, PageFiles, editor_main, serve_page};
 
 use args::daemon::{NetdArgs, ShimArgs};
 use args::{Cli, Command};

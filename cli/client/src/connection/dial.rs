@@ -7,6 +7,7 @@
 
 use super::access_port::{PortAccess, TOKEN_VARIABLE};
 use super::login::{LOGIN_MAX, Login};
+use super::multiplex::{self, Multiplexer};
 use super::pool::{self, Body, Pool};
 use super::relay::{Relay, Slot};
 use super::stream::Stream;
@@ -67,6 +68,7 @@ pub(crate) struct Dialer {
 enum Transport {
     Unix(String),
     InDaemon(Connect),
+    Session(Mutex<Multiplexer>),
     Tcp {
         name: String,
         port: u16,
@@ -179,6 +181,19 @@ impl Dialer {
     /// Reaches the daemon in which this code runs.
     pub(crate) fn in_daemon(connect: Connect) -> Self {
         Self::by("this manager".to_owned(), Transport::InDaemon(connect))
+    }
+
+    /// Reaches the daemon that has started this process, and has given it `session`.
+    pub(crate) async fn in_session(session: UnixStream) -> io::Result<Self> {
+        let mut session = tokio::io::BufReader::new(session);
+        multiplex::greet(&mut session).await?;
+        let streams = Multiplexer::start(Box::new(session)).await?;
+        Ok(Self::by("this manager".to_owned(), Transport::Session(Mutex::new(streams))))
+    }
+
+    /// Whether this code runs in the daemon's own process.
+    pub(crate) const fn is_in_daemon(&self) -> bool {
+        matches!(self.way, Transport::InDaemon(_))
     }
 
     fn by(host: String, way: Transport) -> Self {
@@ -337,6 +352,7 @@ impl Dialer {
         match &self.way {
             Transport::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
             Transport::InDaemon(connect) => Ok(Box::new(connect()?)),
+            Transport::Session(streams) => streams.lock().await.open().await,
             Transport::Ssh { relay, .. } => match slot {
                 Some(slot) => relay.open(slot).await,
                 None => relay.open(relay.slot().await).await,

@@ -6,7 +6,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Response, StatusCode};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use shoal_model::error::chain;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, ErrorCode};
 
@@ -30,7 +30,7 @@ const HEADERS: [(&str, &str); 6] = [
 pub(super) type Answer = Response<Body>;
 
 /// A request that has failed.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Failure {
     pub(super) status: u16,
@@ -50,6 +50,10 @@ impl Failure {
 
     pub(super) fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub(super) fn of_body(error: impl std::fmt::Display) -> Self {
+        Self::invalid(format!("invalid body: {error}"))
     }
 
     pub(super) fn needs_login(message: &str) -> Self {

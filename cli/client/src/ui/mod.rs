@@ -1,7 +1,8 @@
 //! The dashboard's server: serves the page, and passes its requests on to the daemon.
 //!
 //! `shoal ui` runs it on loopback (`loopback`), and a manager's daemon on the access port (`port`).
-//! They differ only in how a browser logs in, and share `routes`.
+//! They differ only in how a browser logs in and in where a Compose file is loaded (`editor`), and
+//! share `routes`.
 //!
 //! *Absent:* state, and decisions about rights. `access` decides who may talk to this server; what
 //! that party may then do is up to the daemon. docs/reference/dashboard.md has the protocol.
@@ -9,6 +10,7 @@
 mod access;
 mod answer;
 mod browser;
+mod editor;
 mod files;
 mod loopback;
 mod port;
@@ -16,6 +18,7 @@ mod routes;
 mod socket;
 mod terminal;
 
+pub use editor::{EDITOR_MODE, editor_main};
 pub use files::PageFiles;
 pub use port::serve_page;
 

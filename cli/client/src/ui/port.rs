@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::connection::dial::{Connect, Dialer};
 use crate::connection::pool::Body;
 use futures_util::future::BoxFuture;
-use hyper::{Request, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use shoal_wire::v1::limit::Limit;
 
 /// Answers one request of a browser. `connect` leads to the API with that browser's login, if it
@@ -33,7 +33,7 @@ async fn route(
     if let Some(file) = files::find(files, &request) {
         return Ok(file);
     }
-    if files.is_empty() {
+    if files.is_empty() && request.method() == Method::GET {
         let message = "this manager was built without the dashboard";
         return Err(Failure::new(StatusCode::NOT_FOUND, message));
     }

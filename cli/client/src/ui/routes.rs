@@ -3,13 +3,12 @@
 
 use super::answer::{self, Answer, Failure};
 use super::socket::{SocketBackend, Sockets};
-use super::terminal;
+use super::{editor, terminal};
 use crate::client::{Call, Client, protocol};
-use crate::commands::stack::deploy_edit;
 use crate::connection::pool::Body;
 use futures_util::FutureExt as _;
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, UPGRADE};
 use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
@@ -24,7 +23,7 @@ use tokio::sync::Semaphore;
 const EDIT_BYTES_MAX: usize = 2 * shoal_compose::FILE_BYTES_MAX;
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Compose files that this process works on at a time. A large one takes seconds and much memory.
+/// Compose files that `shoal ui` works on at a time. A large one takes seconds and much memory.
 static EDITS: Semaphore = Semaphore::const_new(2);
 
 /// The way from a browser to the daemon.
@@ -80,18 +79,22 @@ impl Routes {
         }
     }
 
-    /// The work has a thread of its own, because the calling one also carries streams.
+    /// The work has a process or a thread of its own, because the calling one also carries streams.
     async fn edit(&self, name: String, request: Request<Body>) -> Result<Answer, Failure> {
+        let body = read_body(request, EDIT_BYTES_MAX).boxed();
+        if self.client.dialer.is_in_daemon() {
+            return editor::deploy(&self.client, &name, body).await;
+        }
         // Acquiring fails only if the semaphore is closed, and nothing closes it.
         let turn = EDITS.acquire().await;
-        let edit = read_json(request, EDIT_BYTES_MAX).await?;
+        let body = body.await?;
         let (client, runtime) = (self.client.clone(), Handle::current());
         let deploying = shoal_spawn::spawn_blocking(move || {
             let _turn = turn;
-            runtime.block_on(deploy_edit(&client, &name, edit))
+            runtime.block_on(editor::deploy_here(&client, &name, &body))
         });
         let deployed = deploying.await.map_err(protocol)?;
-        Ok(answer::json(&deployed.map_err(Failure::of_write)?))
+        Ok(answer::whole("application/json", deployed?))
     }
 }
 
@@ -138,12 +141,15 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     request: Request<Body>,
     bytes_max: usize,
 ) -> Result<T, Failure> {
+    serde_json::from_slice(&read_body(request, bytes_max).await?).map_err(Failure::of_body)
+}
+
+async fn read_body(request: Request<Body>, bytes_max: usize) -> Result<Bytes, Failure> {
     let body = Limited::new(request.into_body(), bytes_max).collect();
     let body =
         tokio::time::timeout(BODY_TIME_MAX, body).await.unwrap_or_else(|late| Err(late.into()));
     let body = body.map_err(|err| {
         Failure::invalid(format!("failed to read a body of at most {bytes_max} bytes: {err}"))
     })?;
-    serde_json::from_slice(&body.to_bytes())
-        .map_err(|err| Failure::invalid(format!("invalid body: {err}")))
+    Ok(body.to_bytes())
 }
