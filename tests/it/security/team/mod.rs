@@ -8,6 +8,7 @@ mod port;
 mod previews;
 mod providers;
 mod routes;
+mod shares;
 mod specs;
 mod stacks;
 mod story;
