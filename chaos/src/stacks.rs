@@ -176,6 +176,7 @@ impl User {
             from_backups: None,
             lists: Default::default(),
             guessed_paths: Vec::new(),
+            variables: None,
             spared: Vec::new(),
         })
     }

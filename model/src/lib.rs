@@ -133,6 +133,7 @@ pub mod template;
 pub mod testing;
 pub mod time;
 pub mod traefik;
+pub mod variables;
 pub mod volume;
 pub mod zone;
 

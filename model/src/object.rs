@@ -40,6 +40,7 @@ macro_rules! with_object_kinds {
             Allowance(id: $crate::id::AllowanceId) = $crate::access::allowance::Allowance, allowance, allowances;
             HostPath(id: $crate::id::HostPathId) = $crate::host_path::HostPath, host_path, host_paths;
             ProjectCopy(id: $crate::id::ProjectCopyId) = $crate::project_files::ProjectCopy, project_copy, project_copies;
+            StackVariables(id: $crate::StackId) = $crate::variables::StackVariables, stack_variables, all_stack_variables;
         }
     };
 }
@@ -50,6 +51,7 @@ impl ObjectKey {
         match self {
             Self::Condition(kind, _) => kind.feature_level(),
             Self::HostPath(..) | Self::ProjectCopy(..) => crate::level::V0_3,
+            Self::StackVariables(..) => crate::level::V0_3,
             Self::Provider(..) | Self::SpentToken(..) => crate::level::V0_2,
             Self::Allowance(..) => crate::level::V0_2,
             Self::DnsName(..) => crate::level::V0_2,

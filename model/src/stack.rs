@@ -9,6 +9,7 @@ use crate::codec::{Added, Setting};
 use crate::redacted::Redacted;
 use crate::release::Release;
 use crate::secret::SecretSpec;
+use crate::variables::Filling;
 use crate::{
     Author, DeploymentId, Meta, NetworkId, NetworkSpec, SecretId, ServiceId, ServiceSpec, StackId,
     Timestamp, codec,
@@ -328,6 +329,11 @@ pub enum Content {
     /// The end of the logs of the version's builds, for those who may deploy. The leader adds it,
     /// from feature level 9 on.
     BuildLog(Redacted<String>),
+    /// The next chunk of the resolved file with placeholders in place of the values of variables,
+    /// from feature level 10 on.
+    Template(Redacted<String>),
+    /// Some of the texts into which variables were filled, from feature level 10 on.
+    Fillings(Vec<Filling>),
 }
 
 /// A network that services of the stack use.
@@ -438,15 +444,49 @@ impl DeploymentState {
 
 impl Item {
     /// The items that hold a resolved file.
-    pub fn of_file(mut text: &str) -> Vec<Self> {
+    pub fn of_file(text: &str) -> Vec<Self> {
+        Self::of_text(text, Content::File)
+    }
+
+    /// The items that hold the chunks of a text.
+    pub fn of_text(mut text: &str, content: fn(Redacted<String>) -> Content) -> Vec<Self> {
         let mut items = Vec::new();
         while !text.is_empty() {
             let (chunk, rest) = text.split_at(text.floor_char_boundary(FILE_CHUNK_BYTES));
-            let content = Content::File(Redacted(chunk.to_owned()));
+            let content = content(Redacted(chunk.to_owned()));
             items.push(Self { place: String::new(), content });
             text = rest;
         }
         items
+    }
+
+    /// The items that hold a version's fillings. There is always one, which shows that they were
+    /// recorded.
+    pub fn of_fillings(fillings: impl Iterator<Item = Filling>) -> Vec<Self> {
+        let item = |all| Self { place: String::new(), content: Content::Fillings(all) };
+        let mut items = Vec::new();
+        let mut open = Vec::new();
+        let mut bytes = 0;
+        for filling in fillings {
+            bytes += codec::encode(&filling).map_or(0, |encoded| encoded.len());
+            open.push(filling);
+            if bytes > FILE_CHUNK_BYTES {
+                items.push(item(std::mem::take(&mut open)));
+                bytes = 0;
+            }
+        }
+        items.push(item(open));
+        items
+    }
+
+    /// The fillings that it holds, if it is such an item.
+    pub fn fillings(&self) -> Option<&[Filling]> {
+        if let Content::Fillings(all) = &self.content { Some(all) } else { None }
+    }
+
+    /// Whether it only says where the values in the other items came from.
+    pub const fn is_about_variables(&self) -> bool {
+        matches!(self.content, Content::Template(_) | Content::Fillings(_))
     }
 
     /// Returns the encoded size. An item that can't be encoded counts as larger than any stack.
@@ -472,6 +512,8 @@ impl Item {
             Content::File(_)
             | Content::Network(_)
             | Content::Disabled(_)
+            | Content::Template(_)
+            | Content::Fillings(_)
             | Content::BuildLog(_) => false,
         }
     }
@@ -487,6 +529,8 @@ impl Item {
             | Content::File(_)
             | Content::Network(_)
             | Content::Disabled(_)
+            | Content::Template(_)
+            | Content::Fillings(_)
             | Content::BuildLog(_) => {}
         }
     }

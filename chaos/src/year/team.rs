@@ -99,6 +99,7 @@ impl Team {
             from_backups: None,
             lists: Default::default(),
             guessed_paths: Vec::new(),
+            variables: None,
             spared: Vec::new(),
         })
         .await;

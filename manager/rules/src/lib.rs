@@ -120,6 +120,7 @@ pub mod task;
 pub mod task_files;
 pub mod together;
 pub mod validate;
+pub mod variables;
 pub mod volumes;
 
 pub use failure::{Effect, Failure, level_refusal, no_cluster, rpc_error};

@@ -37,6 +37,7 @@ pub fn next_steps(state: &State, stack: &Stack) -> Vec<StoreAction> {
     let unused = secrets.filter(|own| secret::check_unused(state, own).is_ok());
     actions.extend(unused.map(|own| removal(&**own)));
     if actions.is_empty() {
+        actions.extend(state.variables_of(&stack.name).map(removal));
         actions.push(removal(stack));
     }
     actions

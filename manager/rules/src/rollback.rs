@@ -4,6 +4,7 @@
 //! Nobody reviews such a rollback, so it must never open what is closed, or revive a password that
 //! may have leaked.
 
+use crate::variables::keeping::{self, Evidence};
 use shoal_model::history::{Rollout, SpecVersion};
 use shoal_model::route::{RouteKey, RouteSpec, RouteTls};
 use shoal_model::secret::{SecretKind, SecretRef};
@@ -21,7 +22,10 @@ pub fn fallback(state: &State, service: &Service) -> Option<ServiceSpec> {
     with_new_secrets.container.secrets.clone_from(&service.spec.task.container.secrets);
     let may_keep_new = with_new_secrets != service.spec.task;
     let keeps = |secret: &SecretRef| may_keep_new && is_in_force(state, service, secret);
-    Some(restored(state, service, old, number, &keeps))
+    let old = restored(state, service, old, number, &keeps);
+    // The same goes for variables.
+    let kept = with_values_in_force(state, service, old.clone());
+    Some(if kept.task == service.spec.task { old } else { kept })
 }
 
 /// The spec `old`, which was version `number` of a service that goes back with its stack.
@@ -31,7 +35,27 @@ pub(crate) fn target(
     old: ServiceSpec,
     number: u64,
 ) -> ServiceSpec {
-    restored(state, service, old, number, &|secret| is_in_force(state, service, secret))
+    let old = restored(state, service, old, number, &|secret| is_in_force(state, service, secret));
+    with_values_in_force(state, service, old)
+}
+
+/// Keeps the stored variables that count now, for the reasons for which
+/// [a secret does](is_in_force).
+fn with_values_in_force(state: &State, service: &Service, old: ServiceSpec) -> ServiceSpec {
+    if service.canary().is_some() {
+        return old;
+    }
+    let verdict = |other: &Service| {
+        if other.spec.job.is_none() {
+            let update = other.update_status.as_ref().map(|status| status.state);
+            let has_data = other.spec.task.writes_data() && update != Some(UpdateState::Paused);
+            return has_data.then_some(Evidence::Suggests);
+        }
+        let ends = other.spec.schedule.is_none().then(|| states_of_run(state, other))?;
+        let refutes = ends.contains(&TaskState::Failed).then_some(Evidence::Refutes);
+        ends.contains(&TaskState::Complete).then_some(Evidence::Proves).or(refutes)
+    };
+    keeping::with_values_in_force(state, service, old, &verdict)
 }
 
 /// The name of a secret of which the service has older data than the newest.

@@ -273,6 +273,7 @@ const fn is_guard(request: &ControlRequest) -> bool {
             | ControlRequest::ListPreviews(_)
             | ControlRequest::ListStacks(_)
             | ControlRequest::GetStackBasis(_)
+            | ControlRequest::GetVariables(_)
             | ControlRequest::PlanReplacement(_)
     )
 }

@@ -46,6 +46,7 @@ mod steer;
 mod task;
 #[cfg(test)]
 mod tests;
+mod variables;
 mod volume;
 mod volume_adoption;
 mod volume_data;

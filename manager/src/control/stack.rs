@@ -33,6 +33,7 @@ use shoal_rules::requests::stack::{
     promotion, removal, seal, staging,
 };
 use shoal_rules::requests::stack_commit::{build_log, next_stack, trial};
+use shoal_rules::variables::{keeping, taking};
 use shoal_rules::{Effect, Failure, access, old_images, preview, progress, service};
 use shoal_store::State;
 use std::sync::Arc;
@@ -183,6 +184,12 @@ impl Handler for RollBackStack {
         check_images(&call, target)?;
         let mut items = items_of(call.state, target.deployment_id);
         let mut warnings = restoration::prepare(call.state, &mut items, restores_secrets);
+        let mut variables = None;
+        if restores_secrets {
+            variables = keeping::restored(call.state, &name, &items).map(Box::new);
+        } else {
+            warnings.extend(keeping::keep(call.state, stack, &mut items));
+        }
         if to.is_none() && !warnings.is_empty() {
             restoration::check_effect(call.state, stack, target.number, &items)?;
         }
@@ -214,6 +221,7 @@ impl Handler for RollBackStack {
             from_backups: None,
             lists: Default::default(),
             guessed_paths: Vec::new(),
+            variables,
             spared,
         };
         let state = call.context.fresh_view().await?;
@@ -250,6 +258,7 @@ impl Handler for RemoveStack {
 
 async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Failure> {
     check_name(&request.name)?;
+    taking::add_due_data(call.state, &mut request);
     let log = build_log(call.state, &admitted(call.context, call.state, &request)?, &request);
     request.items.extend(log);
     let request = Arc::new(request);
@@ -295,6 +304,7 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
         actions.extend(seal(call.context.gate.is_some(), state, request.id, request.staged)?);
         actions.extend(paths.writes(state, &*call.context.ids));
         actions.extend(volumes.writes(state, &steps)?);
+        actions.extend(taking::write(state, &request, &steps.items, steps.ids)?);
         actions.push(write(Object::Stack(Box::new(stack))));
         Ok((actions, number))
     };
@@ -312,6 +322,7 @@ fn try_version(
 ) -> Result<(Deployed, PathPlan, VolumePlan), Failure> {
     let steps = steps(context, state, request)?;
     let stack = next_stack(state, &steps, request, None)?;
+    taking::write(state, request, &steps.items, steps.ids)?;
     let is_compose = stack.dialect == Dialect::Compose;
     let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
     copy.apply(new_volumes::removals(state, &steps)).map_err(plan::refusal)?;

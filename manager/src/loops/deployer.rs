@@ -230,6 +230,8 @@ impl Entry {
                 Content::File(_)
                 | Content::Service(_)
                 | Content::Disabled(_)
+                | Content::Template(_)
+                | Content::Fillings(_)
                 | Content::BuildLog(_) => {}
             }
         }
@@ -591,7 +593,11 @@ fn cleanup(state: &State, now: Moment) -> Vec<StoreAction> {
         }
     });
     let mut bytes = 0;
-    let actions = stacks.map(|stack| removal(stack.key(), &stack.meta)).chain(parts);
+    let stacks = stacks.flat_map(|stack| {
+        let variables = state.variables_of(&stack.name).map(|own| removal(own.key(), &own.meta));
+        variables.into_iter().chain([removal(stack.key(), &stack.meta)])
+    });
+    let actions = stacks.chain(parts);
     let fitting = actions.take(BATCH_ACTIONS_MAX).take_while(|action| {
         let has_room = bytes < BATCH_BYTES_MAX;
         bytes += encoded_len(action);

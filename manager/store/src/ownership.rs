@@ -22,6 +22,7 @@ impl Entity {
             Self::Volume(volume) => volume.stack(),
             Self::Stack(stack) => Some(&stack.name),
             Self::StackPart(part) => Some(&part.stack),
+            Self::StackVariables(variables) => Some(&variables.stack),
             _ => None,
         }
     }

@@ -333,6 +333,9 @@ requests! {
         /// The services that a rollback neither changes nor prunes.
         #[serde(default, with = "Added::<10, 242>")]
         spared: Vec<String>,
+        /// `None` leaves the stored variables as they are.
+        #[serde(default, with = "crate::codec::Setting::<10, 520>")]
+        variables: Option<Box<crate::variables::TakenVariables>>,
     } -> Deployed;
     RollBackStack {
         name: String,
@@ -695,6 +698,15 @@ requests! {
     ListStacks -> Vec<StackSummary>;
     /// What the next version of the stack with this name builds on.
     GetStackBasis(String) -> crate::stack::StackBasis;
+    /// The variables of the stack with this name.
+    GetVariables(String) -> crate::variables::VariablesView;
+    /// Returns what the user should know about the edit.
+    EditVariables(crate::variables::VariableEdit) -> Vec<String>;
+    /// The names of the stack's secrets whose data has other fingerprints than these.
+    CompareSecrets {
+        stack: String,
+        fingerprints: Redacted<std::collections::BTreeMap<String, String>>,
+    } -> Vec<String>;
     /// Records that the data of a path, which tasks bind, is on this node. Nothing is copied.
     AssignPath {
         path: String,
@@ -767,23 +779,4 @@ impl UpdateCluster {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::codec;
-
-    fn check(request: impl Request, variant: u32, fields: impl Serialize) {
-        let request: ControlRequest = request.into();
-        let bytes = codec::encode(&(variant, fields)).unwrap();
-        assert_eq!(codec::encode(&request).unwrap(), bytes);
-        assert_eq!(codec::decode::<ControlRequest>(&bytes).unwrap(), request);
-    }
-
-    #[test]
-    fn request_is_encoded_as_its_row_number_and_its_fields() {
-        let id = NodeId::from_bits(7);
-        check(GetCluster, 0, ());
-        check(GetNode(id), 3, id);
-        check(RemoveNode { id, force: true }, 5, (id, true));
-        check(RotateNetworkKeys { node_id: Some(id) }, 24, Some(id));
-    }
-}
+mod tests;

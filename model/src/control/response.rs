@@ -109,6 +109,7 @@ pub enum ControlResponse {
     /// Part of a list of stacks.
     Stacks(Vec<StackSummary>),
     StackBasis(Box<StackBasis>),
+    Variables(Box<crate::variables::VariablesView>),
 }
 
 /// A value that answers a request.
@@ -238,6 +239,7 @@ response!(NodeLoss(Box<NodeLoss>));
 response!(Progress(Box<ServiceProgress>));
 response!(Stack(Box<StackView>));
 response!(StackBasis(Box<StackBasis>));
+response!(Variables(Box<crate::variables::VariablesView>));
 response!(Deployed(Box<Deployed>));
 response!(Review(Box<Review>));
 response!(Entrance(Box<EntranceView>));

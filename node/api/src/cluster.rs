@@ -69,6 +69,7 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     if !only_looks(&request) {
         api.caller.require(Permission::Write, "this request")?;
     }
+    let _turn = api.turns.question(&api.caller).await;
     let answer = api.control.control(api.caller.actor()?, request).await?;
     // The first frame acknowledges a write, even if the stream breaks after it.
     let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };
@@ -141,6 +142,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::ListStacks(_)
             | Is::GetStack(_)
             | Is::GetStackBasis(_)
+            | Is::GetVariables(_)
             | Is::GetStackVersion(_)
             | Is::ListCertificates(_)
             | Is::GetIssuers(_)

@@ -43,6 +43,7 @@ pub mod stack;
 pub mod status;
 pub mod usage;
 pub mod usage_history;
+pub mod variables;
 pub mod volume;
 pub mod watch;
 mod word;

@@ -5,6 +5,7 @@ use super::image::SecondCopy;
 use super::plan::ServicePlan;
 use super::progress::Progress;
 use super::service::Explanation;
+use super::variables::{Filling, TakenVariables};
 use crate::define::with_schema::{objects, words};
 use crate::docker::network::NetworkCreate;
 use crate::docker::secret::SecretSpec;
@@ -169,6 +170,8 @@ objects! {
         /// or the snapshots whose ids are listed. Without this or `IgnoreExistingData`, such
         /// backups refuse the version with the code `choice_needed`.
         restore: Option<Vec<String>>,
+        /// Without it, the stored variables stay as they are.
+        variables: Option<TakenVariables>,
     }
 
     /// What the next version of a stack builds on.
@@ -472,6 +475,10 @@ objects! {
     omitempty {
         /// The images of the project's files, with their digests.
         project_files: Vec<String>,
+        /// The file with placeholders in place of the values of variables. Empty if it has none.
+        template: String,
+        /// Absent if the version's client has not recorded them.
+        fillings: Option<Vec<Filling>>,
     }
 }
 

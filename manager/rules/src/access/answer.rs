@@ -92,6 +92,7 @@ pub(super) fn frame(
         | Frame::SecretFound(_)
         | Frame::StackItems(_)
         | Frame::StackBasis(_)
+        | Frame::Variables(_)
         | Frame::BackupCredentials(_)
         | Frame::BuildPlans(_)
         | Frame::AccessPort(_) => frame,

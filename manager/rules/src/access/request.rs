@@ -74,6 +74,9 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         // A version holds the file and the log of the builds.
         Is::GetStackVersion(request) => stacks::look(sight, &request.name, Role::Deployer),
         Is::GetStackBasis(request) => stacks::open(sight, &request.0),
+        Is::GetVariables(request) => stacks::open(sight, &request.0),
+        Is::EditVariables(request) => stacks::open(sight, &request.0.stack),
+        Is::CompareSecrets(request) => stacks::open(sight, &request.stack),
         Is::StageStack(request) => stacks::deploy(sight, &request.name, request.id),
         Is::DeployStack(request) => stacks::deploy(sight, &request.name, request.id),
         Is::RollBackStack(request) => stacks::deploy(sight, &request.name, request.id),

@@ -35,6 +35,7 @@ fn creation(sight: Sight<'_>, object: &Object) -> Result<(), Failure> {
         Object::Task(task) => sight.service(task.service_id)?.stack(),
         Object::Stack(stack) => Some(stack.name.as_str()),
         Object::StackPart(part) => Some(part.stack.as_str()),
+        Object::StackVariables(variables) => Some(variables.stack.as_str()),
         Object::Volume(volume) => return volume_change(sight, volume),
         _ => return Err(beyond_stacks()),
     };

@@ -1,8 +1,10 @@
 //! The warning for a deployment that gives a database a new password.
 
+use shoal_model::ServiceSpec;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::StackService;
 use shoal_store::State;
+use std::collections::BTreeMap;
 
 /// Warns of each service with data that gets a new version of a secret. The official images of
 /// PostgreSQL, MySQL and MongoDB read their password only while their volume is empty, so the
@@ -20,12 +22,25 @@ pub fn warnings(services: &[&StackService], before: &State, after: &State) -> Ve
         let secret = new.task.container.secrets.iter().find(|used| {
             used.kind == SecretKind::Secret
                 && old.task.revision_of(used.id).is_some_and(|revision| revision != used.revision)
-        })?;
+        });
+        let secret = secret.map(|used| format!("version of the secret `{}`", used.name));
+        let variable = || Some(format!("value of `{}`", changed_password(old, new)?));
+        let what = secret.or_else(variable)?;
         Some(format!(
-            "`{name}` has data, and gets a new version of the secret `{}`. A database keeps the password with which it \
-             was created: if this is that password, change it in the database too, or its clients are locked out",
-            secret.name
+            "`{name}` has data, and gets a new {what}. A database keeps the password with which it \
+             was created: if this is that password, change it in the database too, or its clients are locked out"
         ))
     };
     services.iter().filter_map(|service| warning(&service.spec.name)).collect()
+}
+
+/// A changed variable that is named as those images name their passwords.
+fn changed_password<'a>(old: &ServiceSpec, new: &'a ServiceSpec) -> Option<&'a str> {
+    let old: BTreeMap<_, _> =
+        old.task.container.env.iter().filter_map(|it| it.split_once('=')).collect();
+    let mut new = new.task.container.env.iter().filter_map(|line| line.split_once('='));
+    let (name, _) = new.find(|(name, value)| {
+        name.ends_with("_PASSWORD") && old.get(name).is_some_and(|before| before != value)
+    })?;
+    Some(name)
 }

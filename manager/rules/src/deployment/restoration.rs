@@ -58,7 +58,7 @@ pub fn check_effect(
         return Ok(());
     }
     Err(Failure::precondition(format!(
-        "version {number} of stack `{}` differs only in its secrets, which a rollback keeps: use `--restore-secrets` to \
+        "version {number} of stack `{}` differs only in its secrets or variables, which a rollback keeps: use `--restore-secrets` to \
          bring back the old ones, or choose a version with `--to`",
         stack.name
     )))

@@ -1,6 +1,7 @@
 //! Staging the parts of a stack, choosing among its versions, and steering its deployment.
 
 use crate::deployment::reversal;
+use crate::variables::{record, taking};
 use crate::{Failure, access, preview};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::Deployed;
@@ -32,6 +33,7 @@ pub fn staging(
     is_confined: bool,
 ) -> Result<Vec<StoreAction>, Failure> {
     let StageStack { ref name, id, first, ref items } = *request;
+    taking::check_level(state, items)?;
     if state.stack_part(id, first).is_some() {
         return Ok(Vec::new());
     }
@@ -90,7 +92,7 @@ pub fn removal(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentId
     }
     let removal = stack.map(|stack| StoreAction::Remove { key: stack.key(), version: None });
     let ids = stack.into_iter().flat_map(Stack::versions).map(|it| it.deployment_id);
-    (Vec::from_iter(removal), Vec::from_iter(ids))
+    (removal.into_iter().chain(record::removal(state, name)).collect(), Vec::from_iter(ids))
 }
 
 /// The write that keeps a deployer from exchanging staged parts between the check of a version and

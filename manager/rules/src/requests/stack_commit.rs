@@ -207,7 +207,12 @@ fn left_out(state: &State, steps: &Steps<'_>) -> Vec<ServiceId> {
     let names = steps.items.iter().filter_map(|item| match &item.content {
         Content::Service(service) => Some(&service.spec.name),
         Content::Disabled(name) => Some(name),
-        Content::File(_) | Content::Network(_) | Content::Secret(_) | Content::BuildLog(_) => None,
+        Content::File(_)
+        | Content::Network(_)
+        | Content::Secret(_)
+        | Content::Template(_)
+        | Content::Fillings(_)
+        | Content::BuildLog(_) => None,
     });
     let kept: BTreeSet<_> = names.collect();
     let own =
@@ -221,9 +226,11 @@ fn has_content_of(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool 
     let as_stored = |item: &Item| {
         let mut item = item.clone();
         if let Content::Secret(secret) = &mut item.content
-            && let SecretData::New(data) = &secret.data
             && let Some(stored) = state.secret_by_name(secret.spec.kind, &secret.spec.name)
-            && stored.newest.data == *data
+            && match &secret.data {
+                SecretData::New(data) => stored.newest.data == *data,
+                other => *other == SecretData::Unknown,
+            }
         {
             secret.data = SecretData::Written { id: stored.id, revision: stored.newest.number };
         }
@@ -232,7 +239,7 @@ fn has_content_of(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool 
         }
         item.content
     };
-    let declares = |item: &&Item| item.build_log().is_none();
+    let declares = |item: &&Item| item.build_log().is_none() && !item.is_about_variables();
     let old = state.parts_of(old.deployment_id).map(|part| &part.item).filter(declares);
     let new = steps.items.iter().copied().filter(declares);
     old.map(as_stored).eq(new.map(as_stored))
@@ -270,9 +277,12 @@ pub fn trial(
     each(steps, |item| match &item.content {
         Content::Network(network) => try_network(copy, steps, network, item, &mut outcome),
         Content::Secret(secret) => try_secret(copy, steps, secret, &mut outcome),
-        Content::File(_) | Content::Service(_) | Content::Disabled(_) | Content::BuildLog(_) => {
-            Ok(())
-        }
+        Content::File(_)
+        | Content::Service(_)
+        | Content::Disabled(_)
+        | Content::Template(_)
+        | Content::Fillings(_)
+        | Content::BuildLog(_) => Ok(()),
     })?;
     outcome.warnings.extend(canary::assign_roles(copy.state(), steps, &mut stack.deployment)?);
     let services = steps.services();

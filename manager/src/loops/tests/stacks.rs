@@ -275,6 +275,7 @@ pub(super) fn try_deploy(
         from_backups: None,
         lists: Default::default(),
         guessed_paths: Vec::new(),
+        variables: None,
         spared: Vec::new(),
     };
     let items = request.items.iter().collect();

@@ -7,6 +7,7 @@ use crate::table::{Indexed, Name};
 use shoal_model::DeploymentId;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::stack::{Stack, StackPart, StackVersion};
+use shoal_model::variables::StackVariables;
 use std::sync::Arc;
 
 impl Indexed for Stack {
@@ -59,7 +60,24 @@ impl Rules for StackPart {
     }
 }
 
+impl Indexed for StackVariables {
+    fn unique_name(&self) -> Option<Name<'_>> {
+        Some(Name::in_cluster(&self.stack))
+    }
+}
+
+impl Rules for StackVariables {
+    fn forbidden_change(&self, before: &Self) -> Option<&'static str> {
+        (self.stack != before.stack).then_some("their stack can't change")
+    }
+}
+
 impl State {
+    /// The stored variables of the stack with this name.
+    pub fn variables_of(&self, stack: &str) -> Option<&StackVariables> {
+        self.tables.all_stack_variables.by_name(Name::in_cluster(stack)).map(|stored| &**stored)
+    }
+
     /// The stack with this name.
     pub fn stack_by_name(&self, name: &str) -> Option<&Stack> {
         self.tables.stacks.by_name(Name::in_cluster(name)).map(|stack| &**stack)

@@ -108,6 +108,8 @@ const ROUTES: &[(&str, AuditKind, &str)] = &[
     ("POST /docker-projects/{}/step", Write, "move Docker project"),
     ("POST /stacks/{}/promote", Write, "promote stack"),
     ("POST /stacks/{}/rollback", Write, "roll back stack"),
+    ("POST /stacks/{}/variables", Write, "change variables"),
+    ("POST /stacks/{}/compare-secrets", Read, "compare secrets"),
     ("GET /acme", Secret, "read certificate settings"),
     ("PUT /acme", Write, "change certificate settings"),
     ("POST /certificates/rotate", Write, "rotate certificate keys"),

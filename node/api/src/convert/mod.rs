@@ -35,6 +35,7 @@ pub(crate) mod stats_out;
 pub(crate) mod task;
 mod task_spec;
 pub(crate) mod traefik;
+pub(crate) mod variables;
 pub(crate) mod volume;
 
 #[cfg(test)]

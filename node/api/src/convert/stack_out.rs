@@ -1,5 +1,6 @@
 //! Writes progress, and the versions of stacks.
 
+use super::variables::write_filling;
 use crate::task_list::Origin;
 use shoal_model::control::{
     CanaryHealth, CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange,
@@ -172,6 +173,10 @@ pub(crate) fn content(items: Vec<Item>) -> wire::StackContent {
     for item in items {
         match item.content {
             Content::File(chunk) => all.file.push_str(&chunk.0),
+            Content::Template(chunk) => all.template.push_str(&chunk.0),
+            Content::Fillings(some) => {
+                all.fillings.get_or_insert_default().extend(some.into_iter().map(write_filling));
+            }
             Content::Service(it) => {
                 let images = it.spec.task.container.images();
                 all.project_files.extend(images.filter(|it| repository_of(it).is_some()).cloned());
@@ -189,6 +194,10 @@ pub(crate) fn content(items: Vec<Item>) -> wire::StackContent {
             }
             Content::Network(_) | Content::Disabled(_) | Content::BuildLog(_) => {}
         }
+    }
+    // A rollback that has kept today's values has only its template.
+    if all.file.is_empty() {
+        all.file.clone_from(&all.template);
     }
     all.project_files.sort();
     all.project_files.dedup();

@@ -138,7 +138,7 @@ pub(super) async fn text(client: &Client, stack: &str, version: u64) -> Result<S
 /// The resolved file, and below it as comments what the file does not say: the digests, and the
 /// versions of data.
 fn as_text(content: StackContent) -> String {
-    let StackContent { file, images, secrets, configs, project_files } = content;
+    let StackContent { file, images, secrets, configs, project_files, .. } = content;
     let images = images.iter().map(|(name, image)| format!("# image of {name}: {image}"));
     let images = images.chain(project_files.iter().map(|image| format!("# files: {image}")));
     let files = [("secret", secrets), ("config", configs)].into_iter().flat_map(|(kind, all)| {

@@ -22,7 +22,11 @@ impl Check<'_> {
                     self.service(spec);
                 }
                 // The leader only keeps these texts. A disabled service is one that is not pruned.
-                Content::File(_) | Content::BuildLog(_) | Content::Disabled(_) => {}
+                Content::File(_)
+                | Content::Template(_)
+                | Content::Fillings(_)
+                | Content::BuildLog(_)
+                | Content::Disabled(_) => {}
             }
         }
         self.place.clear();

@@ -217,6 +217,17 @@ fn stack_writes(stack: Stack) -> Vec<ControlRequest> {
         .into(),
         ask::MayBuild(name()).into(),
         ask::GetStackBasis(name()).into(),
+        ask::GetVariables(name()).into(),
+        ask::EditVariables(shoal_model::variables::VariableEdit {
+            stack: name(),
+            ..Default::default()
+        })
+        .into(),
+        ask::CompareSecrets {
+            stack: name(),
+            fingerprints: shoal_model::cluster::Redacted(Default::default()),
+        }
+        .into(),
         ask::PromoteStack(name()).into(),
         ask::AbortStack(name()).into(),
         ask::RemoveStack(name()).into(),

@@ -101,6 +101,7 @@ impl Stack {
             from_backups: None,
             lists: Default::default(),
             guessed_paths: Vec::new(),
+            variables: None,
             spared: Vec::new(),
         }
     }

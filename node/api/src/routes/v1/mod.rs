@@ -37,6 +37,7 @@ mod shoal;
 mod stack_watch;
 mod stacks;
 mod status;
+mod variables;
 mod watch;
 
 use crate::edge::table::Route;
@@ -75,6 +76,7 @@ pub(super) fn routes() -> Vec<Route> {
         shoal::routes,
         stack_watch::routes,
         stacks::routes,
+        variables::routes,
         status::routes,
         watch::routes,
     ];

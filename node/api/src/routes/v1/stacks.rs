@@ -7,7 +7,7 @@ use super::rollouts::write_plan;
 use crate::body::{BodyPath, Dialect, Typed};
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
-use crate::convert::{local_network, secret, service_spec, stack_out};
+use crate::convert::{local_network, secret, service_spec, stack_out, variables};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
@@ -158,7 +158,7 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
     })?;
     let value = serde_json::from_slice(&bytes).map_err(|err| ApiError::field("body", err))?;
     drop(bytes);
-    let Typed(body, _) = Typed::<wire::DeployRequest>::of(value, Dialect::Shoal)?;
+    let Typed(mut body, _) = Typed::<wire::DeployRequest>::of(value, Dialect::Shoal)?;
     let follows = Some(&body.follows).filter(|id| !id.is_empty()).map(|id| id.parse());
     let follows = follows.transpose().map_err(|err| ApiError::field("Follows", err))?;
     let options = read_options(&body.options);
@@ -178,7 +178,9 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         warnings: Vec::new(),
     };
     let guessed_paths = body.guessed_paths.clone();
-    let items = reader.items(body).await?;
+    let (taken, items) = body.variables.take().map(variables::read).unzip();
+    let mut items = items.unwrap_or_default();
+    items.extend(reader.items(body).await?);
     reader.warnings.extend(review(&api, &items).await?);
     let (pieces, items) = stack::pieces(items);
     let request = DeployStack {
@@ -196,6 +198,7 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         from_backups,
         lists: EarlierLists::new(),
         guessed_paths,
+        variables: taken.map(Box::new),
         spared: Vec::new(),
     };
     let (id, deployed) = commit(&api, &pieces, request).await?;

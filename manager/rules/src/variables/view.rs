@@ -1,0 +1,93 @@
+//! What those who may deploy a stack learn of its variables.
+
+use super::record;
+use shoal_model::secret::SecretKind;
+use shoal_model::variables::{
+    Filling, StackVariables, VariableKey, VariableState, VariablesView, fingerprint, joined,
+};
+use shoal_model::{Secret, codec, level};
+use shoal_store::State;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An answer leaves out the oldest fillings beyond this.
+const FILLINGS_BYTES_MAX: usize = 3 << 20;
+
+/// The variables of the stack with this name, which need not exist.
+pub fn of_stack(state: &State, name: &str) -> VariablesView {
+    let current = record::current_fillings(state, name);
+    let mut view = VariablesView {
+        is_available: state.feature_level() >= level::V0_3,
+        revision: record::revision(state, name),
+        secrets: own_secrets(state, name).map(|secret| secret.spec.name.clone()).collect(),
+        ..VariablesView::default()
+    };
+    if let Some(stored) = state.variables_of(name) {
+        let states = states(stored, current.as_deref().unwrap_or_default());
+        let values = stored.values.clone().into_iter().zip(states);
+        view.values = values.map(|((key, value), state)| (key, value, state)).collect();
+        view.files = stored.files.iter().cloned().collect();
+    }
+    let mut seen = BTreeSet::new();
+    let mut bytes = 0;
+    let mut distinct = |all: Vec<&Filling>| {
+        let mut news = Vec::new();
+        for filling in all {
+            if bytes > FILLINGS_BYTES_MAX {
+                break;
+            }
+            let encoded = codec::encode(&(&filling.path, &filling.pieces)).unwrap_or_default();
+            let size = encoded.len();
+            if seen.insert(encoded) {
+                bytes += size;
+                news.push(Filling { service: String::new(), ..filling.clone() });
+            }
+        }
+        news
+    };
+    view.current = current.map(&mut distinct);
+    for version in state.stack_by_name(name).iter().flat_map(|stack| stack.earlier.iter().rev()) {
+        view.earlier.extend(distinct(record::fillings(state, version).unwrap_or_default()));
+    }
+    view
+}
+
+/// The names of the stack's secrets that have another fingerprint. Data that waits for the next
+/// deployment counts as the secret's.
+pub fn differing_secrets(
+    state: &State,
+    stack: &str,
+    fingerprints: &BTreeMap<String, String>,
+) -> Vec<String> {
+    let differs = |secret: &&Secret| {
+        let name = &secret.spec.name;
+        let stored = state.variables_of(stack).filter(|stored| stored.due_secrets.contains(name));
+        let due = stored.and_then(|stored| stored.secrets.get(name)).map(|pieces| joined(pieces));
+        let data = due.as_ref().map_or(secret.newest.data.0.as_slice(), String::as_bytes);
+        fingerprints.get(name).is_some_and(|given| *given != fingerprint(data))
+    };
+    own_secrets(state, stack).filter(differs).map(|secret| secret.spec.name.clone()).collect()
+}
+
+fn own_secrets<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Secret> {
+    let all = state.secrets().map(|secret| &**secret);
+    all.filter(move |it| it.spec.kind == SecretKind::Secret && it.stack() == Some(stack))
+}
+
+/// The state of each value, in their order.
+fn states(stored: &StackVariables, current: &[&Filling]) -> Vec<VariableState> {
+    let deployed: BTreeMap<_, _> = current.iter().flat_map(|it| it.variables()).collect();
+    let mut is_due = BTreeMap::<&VariableKey, bool>::new();
+    for (name, pieces) in &stored.secrets {
+        for key in pieces.iter().filter_map(|piece| piece.variable.as_ref()) {
+            *is_due.entry(key).or_default() |= stored.due_secrets.contains(name);
+        }
+    }
+    let all = stored.values.iter().map(|(key, value)| match (deployed.get(key), is_due.get(key)) {
+        (Some(piece), _) if Some(&piece.text) == value.as_ref() => VariableState::Deployed,
+        (Some(_), _) | (None, Some(true)) => VariableState::Pending,
+        (None, Some(false)) => VariableState::Deployed,
+        (None, None) if stored.files.contains(&key.file) => VariableState::Pending,
+        (None, None) => VariableState::Unused,
+    });
+    all.collect()
+}

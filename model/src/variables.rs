@@ -1,0 +1,143 @@
+//! The variables of a stack: what the cluster stores for its next deployments, and where each
+//! version has filled them in. See docs/reference/variables.md.
+
+use crate::digest::Digest;
+use crate::redacted::Redacted;
+use crate::{Meta, StackId};
+use serde::{Deserialize, Serialize};
+use sha2::Digest as _;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// Maximum encoded bytes of one [`StackVariables`].
+pub const VARIABLES_BYTES_MAX: usize = 512 << 10;
+
+/// Names one variable of a stack.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct VariableKey {
+    /// The path of an `env_file` in the project. Empty for the variables that fill in `${NAME}`.
+    pub file: String,
+    pub name: String,
+}
+
+/// The values by their keys. `None` stands for a variable that only secrets use.
+pub type VariableValues = BTreeMap<VariableKey, Option<Redacted<String>>>;
+
+/// What the next deployments of a stack take in place of the files that git does not have. It may
+/// be older than the stack, and is removed with it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackVariables {
+    pub id: StackId,
+    pub meta: Meta,
+    /// The name of the stack.
+    pub stack: String,
+    pub values: VariableValues,
+    /// The env files that are stored, even those without a variable.
+    pub files: BTreeSet<String>,
+    /// How variables make up the data of secrets, by the secrets' names. No answer has these.
+    pub secrets: BTreeMap<String, Vec<TextPiece>>,
+    /// The secrets of which a variable was set since they were last deployed.
+    pub due_secrets: BTreeSet<String>,
+}
+
+/// One text of a version into which variables were filled.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Filling {
+    /// The name of its service. Empty for a text outside of the services.
+    pub service: String,
+    /// The keys that lead to it from the service, or else from the top of the file.
+    pub path: Vec<String>,
+    pub pieces: Vec<TextPiece>,
+}
+
+/// A part of a text: the value of one variable, or what the file has between two of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TextPiece {
+    pub text: Redacted<String>,
+    pub variable: Option<VariableKey>,
+    /// The variable's name in the version's template, which tells two of one name apart.
+    pub placeholder: String,
+    /// The value is the stored one, and neither the environment's nor that of a file in git.
+    pub is_stored: bool,
+}
+
+/// What a deployment changes in the [`StackVariables`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakenVariables {
+    /// The [`VariablesView::revision`] with which the files were read.
+    pub revision: u64,
+    pub values: Vec<(VariableKey, Option<Redacted<String>>)>,
+    pub removed: Vec<VariableKey>,
+    pub files: Vec<String>,
+    pub secrets: BTreeMap<String, Vec<TextPiece>>,
+    /// The names of the variables that were left blank.
+    pub blank: Vec<String>,
+}
+
+/// What a user sets and removes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VariableEdit {
+    pub stack: String,
+    /// `None`: wherever the stack has each name.
+    pub file: Option<String>,
+    /// By name. `None` removes the variable.
+    pub values: BTreeMap<String, Option<Redacted<String>>>,
+}
+
+/// What those who may deploy a stack learn of its variables.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VariablesView {
+    /// The cluster has the feature level to store variables.
+    pub is_available: bool,
+    /// Grows with each change. It is 0 while nothing is stored.
+    pub revision: u64,
+    pub values: Vec<(VariableKey, Option<Redacted<String>>, VariableState)>,
+    pub files: Vec<String>,
+    /// The names of the stack's secrets.
+    pub secrets: Vec<String>,
+    /// The fillings of the current version, each once and without its service. `None`: there is no
+    /// version, or its client has not recorded any.
+    pub current: Option<Vec<Filling>>,
+    /// The further fillings of earlier versions.
+    pub earlier: Vec<Filling>,
+}
+
+/// How a stored value relates to the current version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VariableState {
+    Deployed,
+    /// The next deployment brings it.
+    Pending,
+    /// No service and no secret has it.
+    Unused,
+}
+
+impl Filling {
+    /// The whole text.
+    pub fn text(&self) -> String {
+        joined(&self.pieces)
+    }
+
+    /// The pieces that are values of variables.
+    pub fn variables(&self) -> impl Iterator<Item = (&VariableKey, &TextPiece)> {
+        self.pieces.iter().filter_map(|piece| Some((piece.variable.as_ref()?, piece)))
+    }
+}
+
+/// The text that the pieces make up.
+pub fn joined(pieces: &[TextPiece]) -> String {
+    pieces.iter().map(|piece| piece.text.0.as_str()).collect()
+}
+
+/// What a client sends in place of a secret's data, to learn whether the cluster has the same.
+pub fn fingerprint(data: &[u8]) -> String {
+    Digest::from_sha256(sha2::Sha256::digest(data).into()).hex().to_owned()
+}
+
+/// `` `NAME` ``, or `` `NAME` of `FILE` ``
+impl fmt::Display for VariableKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}`", self.name.escape_debug())?;
+        if self.file.is_empty() { Ok(()) } else { write!(f, " of `{}`", self.file.escape_debug()) }
+    }
+}
