@@ -6,8 +6,9 @@ inputs:
     description: The cluster's address, as `shoal user add` prints it (shoal://HOST:PORT/PIN). It is no secret.
     required: true
   stack:
-    description: The name of the stack.
-    required: true
+    description: The name of the stack. It is needed unless `target` gives it.
+  target:
+    description: One of the `x-targets` of the Compose file. The cluster is that of `address` in any case.
   release-key:
     description: The public key with which Shoal's releases are signed. The notes of each release have it.
     required: true
@@ -57,6 +58,7 @@ runs:
       env:
         INPUT_ADDRESS: ${{ inputs.address }}
         INPUT_STACK: ${{ inputs.stack }}
+        INPUT_TARGET: ${{ inputs.target }}
         INPUT_TOKEN: ${{ inputs.token }}
         INPUT_USER: ${{ inputs.user }}
         INPUT_COMMAND: ${{ inputs.command }}

@@ -45,12 +45,13 @@ deploy() {
 }
 
 [ -n "$INPUT_ADDRESS" ] || fail "the input address is empty"
-[ -n "$INPUT_STACK" ] || fail "the input stack is empty"
+[ -n "$INPUT_STACK${INPUT_TARGET-}" ] || fail "the inputs stack and target are both empty"
 arguments=()
 add_lines --compose-file= "$INPUT_FILES"
+add_lines --target= "${INPUT_TARGET-}"
 add_lines --expires= "$INPUT_EXPIRES"
 add_lines '' "$INPUT_ARGUMENTS"
-arguments+=(-- "$INPUT_STACK")
+arguments+=(-- "${INPUT_STACK:-.}")
 
 case $INPUT_COMMAND in
 plan)
@@ -63,6 +64,7 @@ deploy)
     deploy
     ;;
 remove)
+    [ -n "$INPUT_STACK" ] || fail "to remove a stack, name it in the input stack"
     log_in
     shoal stack rm --detach=false -- "$INPUT_STACK"
     ;;
