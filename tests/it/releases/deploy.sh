@@ -57,7 +57,7 @@ has 'built one' shoal stack build-log myshop
 
 # Without the cache, as after the loss of the machine that has built it, the running image gives its steps.
 shoal builder prune -af
-deploy
+deploy --build
 has 'Nothing has changed' cat "$said"
 
 # A change of the code alone.
@@ -114,12 +114,12 @@ has 'service news_app: create' shoal deploy --plan -p news
 
 # Secrets and env files that a build could copy, and settings that are nearly right.
 mkdir "$top/leaky"; cd "$top/leaky"
-echo 'FROM busybox' >Dockerfile; echo word >password.txt; echo A=1 >app.env
+printf 'FROM busybox\nCOPY password.txt /\n' >Dockerfile; echo word >password.txt; echo A=1 >app.env
 echo 'secrets: {password: {file: ./password.txt}}
 services: {app: {build: ., env_file: app.env, secrets: [password], x-stopped-page: closed, deploy: {labels: {shoal.drain_timeout: 9s}}}}' >compose.yaml
 deploy --plan
 has "add the line \`password.txt\` to $(pwd -P)/.dockerignore" cat "$said"
-has 'add the line `app.env`' cat "$said"
+has 'The build does not get `app.env`' cat "$said"
 has 'did you mean `shoal.drain-timeout`?' cat "$said"
 has 'write `stopped-page=CONFIG`' cat "$said"
 printf '*.txt\napp.env\n' >.dockerignore

@@ -12,6 +12,11 @@ mod ci {
     }
 
     #[test]
+    fn root_a_folder_knows_where_it_goes_and_another_checkout_changes_nothing() {
+        with_cluster(1, 0, async |test| tell(test, "releases/checkouts", &[]).await);
+    }
+
+    #[test]
     fn root_deploy_finds_the_project_names_its_releases_and_says_only_what_changes() {
         with_cluster(1, 1, async |test| tell(test, "releases/deploy", &[]).await);
     }
