@@ -29,9 +29,7 @@ services:
     shm_size: 256m
     # Time for the last checkpoint, and to archive the end of the log.
     stop_grace_period: 2m
-    deploy:
-      labels:
-        shoal.readiness: cmd:pg_isready -q -h 127.0.0.1
+    x-readiness: cmd:pg_isready -q -h 127.0.0.1
 
 volumes:
   data:

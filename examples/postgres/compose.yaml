@@ -17,11 +17,9 @@ services:
     shm_size: 256m
     # Time for the last checkpoint.
     stop_grace_period: 2m
-    deploy:
-      labels:
-        # Unlike a health check, a readiness probe never kills a server that takes long to recover.
-        # It asks over TCP, where the image's first, temporary server does not listen.
-        shoal.readiness: cmd:pg_isready -q -h 127.0.0.1
+    # Unlike a health check, a readiness probe never kills a server that takes long to recover.
+    # It asks over TCP, where the image's first, temporary server does not listen.
+    x-readiness: cmd:pg_isready -q -h 127.0.0.1
 
 volumes:
   data:

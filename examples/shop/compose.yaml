@@ -16,11 +16,10 @@ services:
     # A release reaches the visitors only after its migration has succeeded.
     depends_on:
       migrate: { condition: service_completed_successfully }
+    # A task gets requests only while this address answers.
+    x-readiness: http:8000/health
     deploy:
       replicas: 3
-      labels:
-        # A task gets requests only while this address answers.
-        shoal.readiness: http:8000/health
       resources:
         limits: { memory: 256m }
 
@@ -54,9 +53,7 @@ services:
     shm_size: 256m
     # Gives the server time to shut down cleanly.
     stop_grace_period: 2m
-    deploy:
-      labels:
-        shoal.readiness: cmd:pg_isready -q -h 127.0.0.1
+    x-readiness: cmd:pg_isready -q -h 127.0.0.1
 
 volumes:
   data:

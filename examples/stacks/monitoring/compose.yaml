@@ -21,7 +21,7 @@ services:
     deploy: {mode: global}
 configs:
   prometheus:
-    labels: {shoal.on-change: signal=HUP}
+    x-on-change: signal=HUP
     content: |
       global: {scrape_interval: ${INTERVAL:-5s}}
       scrape_configs:
