@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The same number of permits for every key. A key is forgotten once nobody holds or awaits one.
+#[derive(Debug)]
 pub struct Semaphores<K> {
     permits: usize,
     used: Mutex<BTreeMap<K, Weak<Semaphore>>>,

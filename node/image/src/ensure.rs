@@ -100,12 +100,12 @@ impl ImageStore {
             progress.layer(id, LayerState::AlreadyExists);
             return Ok(info);
         }
-        let permit = match self.inner.permits.try_acquire() {
-            Ok(permit) => permit,
-            Err(_) => {
+        let host = registry.map(|registry| registry.host.clone());
+        let permit = match self.inner.permits.try_take(host.clone()) {
+            Some(permit) => permit,
+            None => {
                 progress.layer(id, LayerState::Waiting);
-                let permit = self.inner.permits.acquire().await;
-                permit.map_err(|_| LayerError::Cancelled)?
+                self.inner.permits.take(host).await
             }
         };
         let staged = self.stage(layer, registry, progress).await?;

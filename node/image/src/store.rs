@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use shoal_model::digest::Digest;
 use shoal_model::reference::{Reference, ReferenceError};
 use shoal_model::stack_images::stack_of;
+use shoal_spawn::semaphores::Semaphores;
 use shoal_tree::unpack::UnpackLimits;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-use tokio::sync::Semaphore;
 
 /// Layers that are transferred and unpacked at the same time, over all pulls.
 pub const LAYERS_AT_ONCE_MAX: usize = 3;
@@ -129,7 +129,9 @@ pub(crate) struct Inner {
     pub(crate) verified: Verified,
     pub(crate) content: Arc<Content>,
     pub(crate) options: ImageStoreOptions,
-    pub(crate) permits: Arc<Semaphore>,
+    /// The layers that are worked on, by their registry. One that sends slowly, which any deployer
+    /// can name, then holds up no other.
+    pub(crate) permits: Semaphores<Option<String>>,
     /// One layer at a time is compressed, by all processors.
     pub(crate) compressing: Arc<tokio::sync::Mutex<()>>,
     /// Held while the list changes and while rubbish is collected.
@@ -179,7 +181,7 @@ impl ImageStore {
             content,
             verified: Verified::default(),
             options,
-            permits: Arc::new(Semaphore::new(layers_at_once)),
+            permits: Semaphores::new(layers_at_once),
             compressing: Arc::default(),
             writer: Mutex::new(()),
             configs: Mutex::new(HashMap::new()),

@@ -94,7 +94,7 @@ pub(super) const TABLE: &[Setting] = &[
     one("max-download-attempts").reloads().does("Attempts to download a layer", |o, v| {
         parse(v).map(|count| o.registries.retries_max = NonZeroU32::new(count).map(|n| n.get() - 1))
     }),
-    one("max-concurrent-downloads").does("Layers downloaded at a time", |o, v| {
+    one("max-concurrent-downloads").does("Layers downloaded at a time from one registry", |o, v| {
         parse(v).map(|count| o.engine.layers_at_once = NonZeroU16::new(count))
     }),
     one("image-upload-rate").does(

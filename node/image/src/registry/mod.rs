@@ -132,7 +132,7 @@ pub enum RegistryError {
 pub(crate) struct Registry {
     session: Session,
     /// `host[:port]`.
-    host: String,
+    pub(crate) host: String,
     reference: Reference,
     retries_max: u32,
 }
