@@ -107,8 +107,8 @@ usage: cargo xtask COMMAND
   guest [CASE…] [-- TEST…]
                    tests on Debian's kernel in a QEMU virtual machine: cgroup v2, and
                    WireGuard in the kernel (downloads the kernel; `--list` shows the cases)
-  guest reboot [BINARY]
-                   only the case that boots a whole Debian, installs the package, and reboots
+  guest reboot|memory [BINARY]
+                   only a case that boots a whole Debian and installs the package
   guest arm|arm-16k|mixed [BINARY]
                    only a case on an emulated ARM machine; BINARY is a ready `shoal` for ARM
 ";
@@ -266,8 +266,8 @@ fn main() -> ExitCode {
         }
         ["build", platform, "release"] => binaries::build_named(platform, Profile::Release),
         ["package", binaries @ ..] => package::package(binaries),
-        ["guest", reboot::NAME, binary] if Path::new(binary).is_file() => {
-            require_root().and_then(|()| reboot::reboot(Path::new(binary)))
+        ["guest", name, binary] if reboot::is_case(name) && Path::new(binary).is_file() => {
+            require_root().and_then(|()| reboot::run_case(name, Path::new(binary)))
         }
         ["guest", name, binary] if arm::is_case(name) && Path::new(binary).is_file() => {
             arm::run_case(name, Path::new(binary))
@@ -584,16 +584,22 @@ fn native_guest(further: &[&str]) -> Result<()> {
     let mut build = cargo(&["build", "--workspace", "--bin", "shoal", "--example", "guest"]);
     run(&mut build)?;
     let guest = example("guest", "debug")?;
-    let others: Vec<_> = further.iter().filter(|word| **word != reboot::NAME).collect();
+    let others: Vec<_> = further.iter().filter(|word| !reboot::is_case(word)).collect();
     if further.is_empty() || !others.is_empty() {
         run(without_package(&mut Command::new(&guest)).args(&others))?;
     }
     if further.contains(&"--list") {
-        for (name, about) in [(reboot::NAME, reboot::ABOUT)].into_iter().chain(arm::CASES) {
+        for (name, about) in
+            reboot::CASES.map(|case| (case.name, case.about)).into_iter().chain(arm::CASES)
+        {
             println!("{name:<12} {about}");
         }
-    } else if further.is_empty() || further.contains(&reboot::NAME) {
-        reboot::reboot(&guest.with_file_name("../shoal"))?;
+    } else {
+        for case in
+            reboot::CASES.iter().filter(|it| further.is_empty() || further.contains(&it.name))
+        {
+            reboot::run_case(case.name, &guest.with_file_name("../shoal"))?;
+        }
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Boots a whole Debian under QEMU, in which `tests/guest/reboot.sh` installs the package and
-//! reboots the machine.
+//! Boots a whole Debian under QEMU, in which a script of `tests/guest` installs the package and
+//! tries it.
 
 use crate::commands::{root, run, sealed, target_dir};
 use crate::machine::install;
@@ -11,10 +11,26 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The name of this case of `cargo xtask guest`.
-pub(crate) const NAME: &str = "reboot";
-pub(crate) const ABOUT: &str =
-    "Debian with systemd, AppArmor and ufw: the .deb, an upgrade, a reboot";
+/// A case of `cargo xtask guest`. Its script is `tests/guest/NAME.sh`.
+#[derive(Clone, Copy)]
+pub(crate) struct Case {
+    pub(crate) name: &'static str,
+    pub(crate) about: &'static str,
+    memory: &'static str,
+}
+
+pub(crate) const CASES: [Case; 2] = [
+    Case {
+        name: "reboot",
+        about: "Debian with systemd, AppArmor and ufw: the .deb, an upgrade, a reboot",
+        memory: "2G",
+    },
+    Case {
+        name: "memory",
+        about: "Debian with 1 GB: PostgreSQL beside a build and a leak",
+        memory: "1G",
+    },
+];
 
 const TOOLS: &[(&str, &str)] = &[
     ("qemu-system-x86", "qemu-system-x86_64"),
@@ -26,27 +42,30 @@ const TOOLS: &[(&str, &str)] = &[
 /// What the guest has, beyond `apt`. Rented servers have the kernel for clouds.
 const GUEST_PACKAGES: &str =
     "linux-image-cloud-amd64,systemd-sysv,dbus,udev,kmod,apparmor,ufw,iproute2,procps,curl";
-/// The script's last line if all went well.
-const PASSED: &str = "guest: the reboot passed";
 /// Longest time for both boots, by this machine's clock.
 const WALL_TIME_MAX: &str = "60m";
 
 const UNIT: &str = "[Unit]\nAfter=multi-user.target\n[Service]\nEnvironment=HOME=/root\n\
-    WorkingDirectory=/opt/test\nExecStart=/bin/bash reboot.sh\nStandardOutput=tty\nTTYPath=/dev/ttyS0\n";
+    WorkingDirectory=/opt/test\nExecStart=/bin/bash case.sh\nStandardOutput=tty\nTTYPath=/dev/ttyS0\n";
 const NETWORK: &str = "[Match]\nName=en*\n[Network]\nAddress=192.0.2.15/24\nGateway=192.0.2.2\n";
 /// Takes the place of `shoal` in `images.sh`, and keeps what the guest must pass to `shoal import`.
 const RECORDER: &str = "#!/bin/sh\nprintf '%s\\n' \"$@\" >\"$0.args\"\ncat >\"$0.tar\"\n";
 
-/// Runs the case with a package of `binary`.
-pub(crate) fn reboot(binary: &Path) -> Result<()> {
+pub(crate) fn is_case(name: &str) -> bool {
+    CASES.iter().any(|case| case.name == name)
+}
+
+/// Runs a case with a package of `binary`.
+pub(crate) fn run_case(name: &str, binary: &Path) -> Result<()> {
+    let case = CASES.into_iter().find(|case| case.name == name).context("there is no such case")?;
     install(TOOLS)?;
     let dir = target_dir()?.join("guest");
     let debian = debian(&dir)?;
     let deb = Release::new(&dir.join("package"), binary)?.pack_native()?;
-    add_test(&debian, &deb)?;
+    add_test(name, &debian, &deb)?;
     let disk = dir.join("debian.disk");
     run(Command::new("mkfs.ext4").args(["-q", "-F", "-d"]).args([&debian, &disk]).arg("8G"))?;
-    let outcome = boot(&debian, &disk);
+    let outcome = boot(case, &debian, &disk);
     fs::remove_file(&disk)?;
     outcome
 }
@@ -67,12 +86,13 @@ fn debian(dir: &Path) -> Result<PathBuf> {
     Ok(done)
 }
 
-fn add_test(debian: &Path, deb: &Path) -> Result<()> {
+fn add_test(name: &str, debian: &Path, deb: &Path) -> Result<()> {
     let test = debian.join("opt/test");
     fs::create_dir_all(&test)?;
     fs::copy(deb, test.join("shoal.deb"))?;
+    fs::copy(root().join(format!("tests/guest/{name}.sh")), test.join("case.sh"))?;
     for script in
-        ["guest/reboot.sh", "guest/apparmor.sh", "it/harness/scene.sh", "it/harness/checks.sh"]
+        ["it/services/hogs.sh", "guest/apparmor.sh", "it/harness/scene.sh", "it/harness/checks.sh"]
     {
         run(Command::new("cp").arg(root().join("tests").join(script)).arg(&test))?;
     }
@@ -88,12 +108,12 @@ fn add_test(debian: &Path, deb: &Path) -> Result<()> {
 }
 
 /// Shows the guest's console until the guest switches itself off.
-fn boot(debian: &Path, disk: &Path) -> Result<()> {
+fn boot(Case { name, memory, .. }: Case, debian: &Path, disk: &Path) -> Result<()> {
     let mut qemu = sealed("timeout");
     qemu.args(["--foreground", WALL_TIME_MAX, "qemu-system-x86_64", "-nodefaults", "-nographic"]);
     // The guest's clock counts instructions, so its timeouts hold however busy this machine is.
     qemu.args(["-accel", "tcg", "-cpu", "max", "-icount", "shift=0,align=off,sleep=on"]);
-    qemu.args(["-m", "2G", "-serial", "stdio", "-device", "virtio-rng-pci"]);
+    qemu.args(["-m", memory, "-serial", "stdio", "-device", "virtio-rng-pci"]);
     qemu.args(["-netdev", "user,id=wire,restrict=on,net=192.0.2.0/24"]);
     qemu.args(["-device", "virtio-net-pci,netdev=wire,romfile="]);
     qemu.arg("-kernel").arg(debian.join("vmlinuz")).arg("-initrd").arg(debian.join("initrd.img"));
@@ -110,11 +130,11 @@ fn boot(debian: &Path, disk: &Path) -> Result<()> {
         let line = String::from_utf8_lossy(&line);
         // The firmware's escape sequences would clear the user's terminal.
         println!("{}", line.replace(char::is_control, ""));
-        has_passed |= line.contains(PASSED);
+        has_passed |= line.contains(&format!("guest: the {name} passed"));
     }
     match machine.wait()? {
         status if !status.success() => bail!("QEMU failed, or took over {WALL_TIME_MAX}: {status}"),
-        _ if !has_passed => bail!("the case `{NAME}` failed"),
+        _ if !has_passed => bail!("the case `{name}` failed"),
         _ => Ok(()),
     }
 }

@@ -9,4 +9,5 @@ mod one_offs;
 mod placement;
 mod probes;
 mod secrets;
+mod small_server;
 mod tunnels;

@@ -1,0 +1,58 @@
+# shellcheck shell=bash
+# On a server with 700 MiB and 1,000 processes, the database is the last to suffer.
+. "${0%/*}/../harness/story.sh"
+. "${0%/*}/hogs.sh"
+
+# `setting SERVICE CONTROLLER FILE` reads a file of a task's cgroup, of either version.
+setting() { in_task "$1" "cd /sys/fs/cgroup; cat $2/$3 2>/dev/null || cat $3"; }
+weight() { setting "$1" cpu cpu.shares 2>/dev/null || setting "$1" cpu cpu.weight; }
+score() { in_task "$1" 'cat /proc/1/oom_score_adj'; }
+
+ranks_hold_unless_the_spec_says_otherwise() {
+    service usual $image sleep 9999
+    service stated --oom-score-adj 7 --limit-pids 900 $image sleep 9999
+    soon is 7 score stated
+    is 900 setting stated pids pids.max
+    local usual
+    usual=$(soon score usual)
+    [ "$usual" -gt "$(score db)" ]
+    [ "$(weight usual)" -lt "$(weight db)" ]
+    is "$usual" in_task usual 'cat /proc/self/oom_score_adj'
+    is 0 shoal run --rm $image cat /proc/self/oom_score_adj
+
+    # A version without ranks has left its tasks like this.
+    inside manager1 sh -c "echo 0 >/proc/$(shoal inspect -f '{{.State.Pid}}' "$(task_of usual)")/oom_score_adj"
+    host restart manager1
+    soon is "$usual" score usual
+    soon shoal svc rm usual stated
+}
+
+# The server has room for one task of this size, and not for two.
+an_update_gives_way() {
+    service large --update-order start-first $image sh -c "$(holding 220 9999)"
+    soon in_task large 'pidof dd'
+    update --force --update-monitor 2s large
+    soon is completed state large
+    database_is_unharmed
+    shoal svc rm large
+}
+
+forks_leave_processes_to_others() {
+    service forks $image sh -c 'sh -c "while :; do sleep 9999 & done"; exec sleep 9999'
+    soon has "can't fork" shoal svc logs forks
+    shoal run --rm $image sh -c 'seq 100 | while read -r _; do sleep 99 & done'
+    database_is_unharmed
+    shoal svc rm forks
+}
+
+SHOAL_HOST=$DOCKER_HOST CLIENT=$SHOAL sh "${0%/*}/../../../examples/compose/images.sh" postgres
+host small manager1
+soon is $((700 << 20)) docker node inspect -f '{{.Description.Resources.MemoryBytes}}' self
+database_starts
+a_build_gives_way 120
+a_leak_gives_way
+the_kill_of_a_child_is_reported
+an_update_gives_way
+forks_leave_processes_to_others
+ranks_hold_unless_the_spec_says_otherwise
+database_is_unharmed
