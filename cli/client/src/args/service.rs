@@ -202,7 +202,7 @@ pub(crate) struct SpecFlags {
     /// Memory swappiness (0 to 100; -1 for the node's default)
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) memory_swappiness: Option<i64>,
-    /// Maximum number of processes per task (0 for unlimited)
+    /// Limit the processes and threads of each task (default: two fifths of its node's)
     #[arg(long)]
     pub(crate) limit_pids: Option<i64>,
     /// CPUs to reserve per task

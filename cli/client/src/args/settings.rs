@@ -24,7 +24,8 @@ pub(crate) struct SettingFlags {
     /// Size of /dev/shm
     #[arg(long)]
     pub(crate) shm_size: Option<String>,
-    /// Weight of each task when containers compete for a node's CPUs (default 1024)
+    /// Weight of each task when containers compete for a node's CPUs (default 1024, and four times
+    /// that for a task with data)
     #[arg(long)]
     pub(crate) cpu_shares: Option<u16>,
     /// Fail an update that makes no progress for this long (default 10m, or 2m for opening a
