@@ -382,7 +382,11 @@ impl Context<'_> {
             if !used.contains(key) && (others.contains(key) || spec.is_none()) {
                 continue;
             }
-            if let Some(spec) = spec.as_mut().filter(|_| self.with_data && !declared.keeps_data()) {
+            let Project { ledger, files, .. } = self.project;
+            let lacks_inputs =
+                || kind == SecretKind::Secret && declared.lacks_inputs(ledger, files);
+            let is_read = || self.with_data && !declared.keeps_data() && !lacks_inputs();
+            if let Some(spec) = spec.as_mut().filter(|_| is_read()) {
                 let data = self.data(kind, declared);
                 if data.is_err() && !used.contains(key) && !self.project.files.is_spent() {
                     node.disregard(
@@ -396,7 +400,7 @@ impl Context<'_> {
             if all.iter().any(|it| it.name == name && (it.spec.is_some() || spec.is_some())) {
                 node.refuse(format!("another {kind} has the name `{name}` too"));
             }
-            all.push(Secret { kind, name, place: node.place(), spec });
+            all.push(Secret { kind, key: key.to_owned(), name, place: node.place(), spec });
         }
         all
     }

@@ -4,6 +4,7 @@
 //! `load` merges all files into one tree, and `convert` makes specs from that tree. This crate does
 //! no I/O and knows nothing of the cluster: files and variables come in through [`Input`]. `stored`
 //! writes the file that is kept with a version, which never has the data of a secret.
+//! `supply` adds the variables that the cluster stores, and `taken` says what it is to store next.
 //!
 //! No key is dropped silently. A key that has no effect here gets a warning with its file and line,
 //! so that files which Docker runs also run here. It is an error only if the service would have
@@ -22,6 +23,7 @@ mod deploy;
 mod error;
 mod extensions;
 mod fields;
+mod filled;
 mod host_paths;
 mod indent;
 mod keys;
@@ -47,6 +49,8 @@ mod short;
 mod stack;
 mod standalone;
 mod stored;
+mod supply;
+mod taken;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -57,7 +61,7 @@ mod yaml;
 
 pub use convert::convert;
 pub use error::Error;
-pub use load::{Heading, Input, PROJECT_NAME, Project, heading, load, variables};
+pub use load::{Heading, Input, PROJECT_NAME, Project, heading, load, load_with, variables};
 pub use node::FILE_BYTES_MAX;
 pub use path_names::PathSource;
 pub use project_paths::{BoundPath, PathKind};
@@ -65,7 +69,9 @@ pub use schema::schema;
 pub use stack::{
     Build, Condition, Dependency, LABEL_IMAGE, LABEL_STACK, Network, Pull, Secret, Service, Stack,
 };
-pub use standalone::standalone;
+pub use standalone::{edited, standalone};
+pub use supply::{Supply, may_leave_project};
+pub use taken::{LocalSecret, Taken};
 pub use targets::Target;
 pub use together::spreads_itself;
 

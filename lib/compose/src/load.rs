@@ -2,12 +2,14 @@
 
 use crate::error::{Error, Result};
 use crate::fields::{Fields, each};
+use crate::filled::{Filled, Origin, Variables};
 use crate::keys::TARGETS;
-use crate::node::{Body, Entries, Files, Node, SourceFile, Variables, joined, unreadable};
+use crate::node::{Body, Entries, Files, Node, SourceFile, joined, unreadable};
 use crate::path_names::PathSource;
 use crate::report::{Report, suggestion};
+use crate::supply::{Ledger, Supply, refuse_stored};
 use crate::targets::{self, Target};
-use crate::variables::Interpolation;
+use crate::variables::{EnvFile, Interpolation};
 use crate::{merge, read, short, yaml};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -51,6 +53,7 @@ pub struct Project<'a> {
     pub(crate) first_file: PathBuf,
     /// What the relative paths of binds become, by their names.
     pub(crate) settled: BTreeMap<String, PathSource>,
+    pub(crate) ledger: Ledger<'a>,
     env_paths: BTreeSet<PathBuf>,
 }
 
@@ -107,7 +110,9 @@ pub fn heading(input: &Input<'_>) -> Result<Heading> {
 
 fn name_of(root: &Node) -> String {
     let source = &root.source;
-    if let Some(name) = source.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()) {
+    if let Some(name) =
+        source.variables.get(PROJECT_NAME).map(|it| &it.text).filter(|name| !name.is_empty())
+    {
         return name.clone();
     }
     let written = root.text_at("name").filter(|name| !name.is_empty());
@@ -121,7 +126,13 @@ fn name_of(root: &Node) -> String {
 /// conversion.
 pub fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
     let report = Rc::new(Report::default());
-    merged(input, report.clone()).or_else(|error| report.verdict(Err(error)))
+    merged(input, Ledger::default(), report.clone()).or_else(|error| report.verdict(Err(error)))
+}
+
+/// As [`load`], with the variables that the cluster stores.
+pub fn load_with<'a>(input: &Input<'a>, supply: Supply<'a>) -> Result<Project<'a>> {
+    let report = Rc::new(Report::default());
+    merged(input, Ledger::new(supply), report.clone()).or_else(|error| report.verdict(Err(error)))
 }
 
 /// The variables of `input`, with the defaults from its env files or from the `.env` in its working
@@ -132,18 +143,29 @@ pub fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
 pub fn variables(input: &Input<'_>) -> Result<BTreeMap<String, String>> {
     let named = |path: &PathBuf| Named { path: joined(&input.dir, path), by: None };
     let env_files: Vec<_> = input.env_files.iter().map(named).collect();
-    Loader::new(input, Rc::default()).variables(&input.dir, &env_files, &input.variables)
+    let mut loader = Loader::new(input, Rc::default());
+    let all = loader.variables(&input.dir, &env_files, &environment(input))?;
+    Ok(all.into_iter().map(|(name, value)| (name, value.text)).collect())
 }
 
-fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
+fn environment(input: &Input<'_>) -> Variables {
+    let all = input.variables.iter();
+    all.map(|(name, it)| (name.clone(), Filled::named(name, it, Origin::Environment))).collect()
+}
+
+fn merged<'a>(input: &Input<'a>, ledger: Ledger<'a>, report: Rc<Report>) -> Result<Project<'a>> {
     let named = |path: &PathBuf| Named::by_user(&input.dir, path);
     let files: Vec<_> = input.files.iter().map(named).collect();
     let env_files: Vec<_> = input.env_files.iter().map(named).collect();
-    let mut loader = Loader::new(input, report.clone());
-    let mut root = loader.project(&files, None, &env_files, &input.variables)?;
+    let mut outer = environment(input);
+    if input.dir.as_os_str().is_empty() {
+        outer.extend(ledger.placeholders());
+    }
+    let mut loader = Loader { ledger, ..Loader::new(input, report.clone()) };
+    let mut root = loader.project(&files, None, &env_files, &outer)?;
     let from_variable = root.source.variables.get("COMPOSE_PROFILES").cloned().unwrap_or_default();
     let profiles: Vec<&str> = match input.profiles {
-        [] => from_variable.split(',').map(str::trim).collect(),
+        [] => from_variable.text.split(',').map(str::trim).collect(),
         given => given.iter().map(String::as_str).collect(),
     };
     let services = root.section("services")?;
@@ -153,7 +175,7 @@ fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
         services.values_mut().try_for_each(|service| loader.environment(service))?;
     }
     let first_file = files.first().map(|first| first.path.clone()).unwrap_or_default();
-    let Loader { fill, env_paths, .. } = loader;
+    let Loader { fill, env_paths, ledger, .. } = loader;
     Ok(Project {
         root,
         disabled,
@@ -161,6 +183,7 @@ fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
         report,
         first_file,
         settled: BTreeMap::new(),
+        ledger,
         env_paths,
     })
 }
@@ -188,6 +211,7 @@ impl<'a> Named<'a> {
 struct Loader<'a, 'b> {
     input: &'b Input<'a>,
     fill: Interpolation<'a>,
+    ledger: Ledger<'a>,
     /// The files whose `include` is being read.
     including: Vec<PathBuf>,
     /// The files that `extends` has read for the present project.
@@ -201,6 +225,7 @@ impl<'a, 'b> Loader<'a, 'b> {
         Self {
             input,
             fill: Interpolation::new(Files::new(input.read), report),
+            ledger: Ledger::default(),
             including: Vec::new(),
             bases: BTreeMap::new(),
             env_paths: BTreeSet::new(),
@@ -257,7 +282,7 @@ impl<'a, 'b> Loader<'a, 'b> {
         let env_files: Vec<_> = input.env_files.iter().map(named).collect();
         let first = files.first().map(|first| first.path.clone()).unwrap_or_default();
         let dir = self.dir_of(&first);
-        let variables = Rc::new(self.variables(&dir, &env_files, &input.variables)?);
+        let variables = Rc::new(self.variables(&dir, &env_files, &environment(input))?);
         let mut merged: Option<Node> = None;
         for file in &files {
             for mut document in self.parsed(file, &dir, &variables)? {
@@ -286,35 +311,61 @@ impl<'a, 'b> Loader<'a, 'b> {
         }
     }
 
-    /// Returns `outer` together with the defaults that the env files give.
+    /// Returns `outer` together with the defaults that the env files and the cluster give.
     fn variables(
         &mut self,
         dir: &Path,
         given: &[Named<'_>],
         outer: &Variables,
     ) -> Result<Variables> {
-        let usual = [Named { path: dir.join(".env"), by: None }];
+        let mut usual = vec![Named { path: dir.join(".env"), by: None }];
+        let mut scope = String::new();
+        if self.including.is_empty() {
+            self.ledger.dir = dir.to_owned();
+            if self.input.dir != dir && self.ledger.supply.is_some_and(|it| it.reads_working_env) {
+                usual.push(Named { path: self.input.dir.join(".env"), by: None });
+            }
+        } else if let Some(Named { path, .. }) = given.first().or(usual.first()) {
+            let folder = dir.file_name().unwrap_or_default().to_string_lossy();
+            scope = self.ledger.name_of(path, &format!("../{folder}/.env"));
+        }
+        let mut all = self.ledger.stored_values(&scope);
+        let is_stored = !scope.is_empty() && !all.is_empty();
         let mut found = Variables::new();
         for Named { path, by } in if given.is_empty() { &usual[..] } else { given } {
             self.env_paths.insert(path.clone());
-            let checked =
-                if given.is_empty() { (self.input.check_link)(dir, path) } else { Ok(()) };
+            let checked = if given.is_empty() {
+                (self.input.check_link)(path.parent().unwrap_or(dir), path)
+            } else {
+                Ok(())
+            };
             match checked.and_then(|()| self.fill.files.text(path)) {
                 // A folder named `.env` is usually a Python virtual environment, and is no error.
-                Err(err) if given.is_empty() && is_absent(&err) => {}
+                Err(err) if (given.is_empty() || is_stored) && is_absent(&err) => {}
                 text => {
                     let text = text.map_err(|err| unreadable(*by, path, err))?;
-                    self.fill.env_file((&self.name_of(path), &text), false, outer, &mut found)?;
+                    let (name, origin) = (self.name_of(path), self.ledger.origin_of(path));
+                    let file =
+                        EnvFile { name: &name, scope: &scope, text: &text, origin, raw: false };
+                    self.fill.env_file(&file, &self.ledger, outer, &mut found)?;
+                    self.ledger.variable_files.extend(scope.is_empty().then_some(name));
                 }
             }
         }
-        let bytes = outer.iter().map(|(name, value)| size_of::<Node>() + name.len() + value.len());
+        let bytes =
+            outer.iter().map(|(name, value)| size_of::<Node>() + name.len() + value.text.len());
         self.fill
             .files
             .spend(bytes.sum())
             .map_err(|err| Error::file("load the project in", dir, &err))?;
-        found.extend(outer.clone());
-        Ok(found)
+        // A shell may have exported the file, and the value is the file's all the same.
+        let mut winning = outer.clone();
+        winning.retain(|name, value| {
+            let own = found.get(name).filter(|own| scope.is_empty() && own.has(Origin::Local));
+            own.is_none_or(|own| own.text != value.text)
+        });
+        all.extend(found.into_iter().chain(winning));
+        Ok(all)
     }
 
     /// The documents of a file, as they are written.
@@ -343,6 +394,7 @@ impl<'a, 'b> Loader<'a, 'b> {
         for document in &mut documents {
             if self.input.interpolate {
                 self.fill.tree(document)?;
+                self.ledger.review(document);
             }
             short::expand(document);
         }
@@ -454,7 +506,7 @@ impl<'a, 'b> Loader<'a, 'b> {
             // A section of the wrong shape is skipped here. The conversion reports it later.
             let Ok(entries) = service.section(section) else { continue };
             for (name, value) in found {
-                entries.entry(name).or_insert_with(|| files.with_text(value));
+                entries.entry(name).or_insert_with(|| files.with_filled(value));
             }
         }
         let build = service.get_mut("build").and_then(|build| build.get_mut("args"));
@@ -465,32 +517,62 @@ impl<'a, 'b> Loader<'a, 'b> {
     fn fill_bare(&self, variables: &mut Node) -> Result<()> {
         let Body::Map(variables) = &mut variables.body else { return Ok(()) };
         for (name, node) in variables.iter_mut().filter(|(_, node)| node.is_null()) {
-            if let Some(value) = node.source.variables.get(name) {
-                self.fill.files.spend(value.len()).map_err(|err| node.error(err))?;
-                node.body = Body::Text(value.clone());
-            }
+            let Some(value) = node.source.variables.get(name).cloned() else {
+                node.filled = Some(Rc::new(Filled::named(name, "", Origin::Unset)));
+                continue;
+            };
+            refuse_stored(node, |_, _| true);
+            self.fill.files.spend(value.bytes()).map_err(|err| node.error(err))?;
+            *node = node.with_filled(value);
         }
         Ok(())
     }
 
     fn env_file(&mut self, file: &Node, found: &mut Variables) -> Result<()> {
         let mut fields = Fields::of(file)?;
-        let path = fields.required("path", file)?.path()?;
+        let written = fields.required("path", file)?;
+        let path = written.path()?;
+        let scope = self.ledger.name_of(&path, written.text()?);
         let is_optional = fields.with("required", read::flag) == Some(false);
         let raw = fields.word("format", &["raw"]).is_some();
         fields.done();
-        match self.fill.files.text(&path) {
-            Err(err) if is_optional && is_absent(&err) => Ok(()),
-            text => {
-                let text = text.map_err(|err| unreadable(Some(file), &path, err))?;
-                self.fill.env_file(
-                    (&self.name_of(&path), &text),
-                    raw,
-                    &file.source.variables,
-                    found,
-                )
+        let is_stored = self.ledger.has_file(&scope);
+        let text = match self.fill.files.text(&path) {
+            Err(err) if is_stored && is_absent(&err) => {
+                return self.stored_file(file, &scope, found);
+            }
+            Err(err) if is_optional && is_absent(&err) => return Ok(()),
+            Ok(_) if is_stored && self.ledger.prefers_stored() => {
+                return self.stored_file(file, &scope, found);
+            }
+            text => text.map_err(|err| unreadable(Some(file), &path, err))?,
+        };
+        let (name, origin) = (self.name_of(&path), self.ledger.origin_of(&path));
+        let lines = EnvFile { name: &name, scope: &scope, text: &text, origin, raw };
+        let names = self.fill.env_file(&lines, &self.ledger, &file.source.variables, found)?;
+        let stored = self.ledger.stored.keys().copied();
+        let lacking = stored.filter(|key| key.file == scope && !names.contains(&key.name));
+        self.ledger.lacking.extend(lacking.cloned());
+        self.ledger.local_files.extend((origin == Origin::Local).then_some(scope));
+        Ok(())
+    }
+
+    /// Adds the variables that the cluster stores in place of an env file.
+    fn stored_file(&self, file: &Node, scope: &str, found: &mut Variables) -> Result<()> {
+        let stored = self.ledger.stored_values(scope);
+        let bytes = stored.values().map(|value| size_of::<Node>() + value.bytes());
+        self.fill.files.spend(bytes.sum()).map_err(|err| file.error(err))?;
+        for (key, piece) in &self.ledger.deployed {
+            let name = &key.name;
+            if key.file == scope && !piece.stored && !stored.contains_key(name) {
+                file.refuse(format!(
+                    "the variable {name} had a value that is not stored, and now has none: deploy \
+                     with the file, or use `shoal env set --file {scope} {name}=VALUE`"
+                ));
             }
         }
+        found.extend(stored);
+        Ok(())
     }
 }
 

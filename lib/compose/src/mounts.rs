@@ -2,11 +2,13 @@
 
 use crate::error::Result;
 use crate::fields::{Fields, Section, each, word};
+use crate::filled::Origin;
 use crate::host_paths;
 use crate::networks::identity;
 use crate::node::{Files, Node, unreadable};
 use crate::read;
 use crate::stack::Namespace;
+use crate::supply::Ledger;
 use crate::{keys, label_keys, volume_policy};
 use shoal_model::mount::is_tmpfs_flag;
 use shoal_model::secret::SecretKind;
@@ -253,16 +255,55 @@ impl<'a> Declared<'a> {
         keeps
     }
 
+    /// Whether the cluster has this secret, and this computer lacks what its data is made of.
+    pub(crate) fn lacks_inputs(&self, ledger: &Ledger<'_>, files: &Files<'_>) -> bool {
+        let supply = ledger.supply.filter(|supply| supply.stored.secrets.contains(&self.name));
+        let Some(supply) = supply else { return false };
+        if let Some(path) = self.node.get("file").and_then(|file| file.path().ok()) {
+            return match files.bytes(&path) {
+                Ok(_) => supply.prefers_stored && ledger.origin_of(&path) == Origin::Local,
+                Err(err) => err.kind() == std::io::ErrorKind::NotFound,
+            };
+        }
+        let Some(text) = self.node.secret_text() else {
+            return self.node.get("environment").is_some();
+        };
+        let is_new = |origin| {
+            let mut given = text.shown.iter().filter(|it| it.origin == origin);
+            given.any(|it| ledger.stored.get(&it.key) != Some(&Some(it.value.as_str())))
+        };
+        // A CI service sets a variable to nothing if it lacks the value.
+        let is_emptied = text.shown.iter().any(|it| {
+            let is_known = ledger.stored.get(&it.key) == Some(&None);
+            it.origin == Origin::Environment && it.value.is_empty() && is_known
+        });
+        // Beside a value that is given, a variable that the cluster has never seen is optional.
+        let is_given = is_new(Origin::Local) || is_new(Origin::Environment);
+        let lacks =
+            text.has(Origin::Hidden) || is_emptied || (text.has(Origin::Unset) && !is_given);
+        if lacks && is_given {
+            self.node.warn("some of its variables have no value here, so it keeps all of its data");
+        }
+        lacks || (supply.prefers_stored && is_new(Origin::Local))
+    }
+
     pub(crate) fn data(&self, files: &Files<'_>) -> Result<Vec<u8>> {
         if let Some(file) = self.node.get("file") {
             let path = file.path()?;
             return files.bytes(&path).map_err(|err| unreadable(Some(file), &path, err));
         }
+        if let Some(hidden) = self.node.secret_text().and_then(|it| it.first_of(Origin::Hidden)) {
+            return Err(self.node.error(format!(
+                "only secrets use the variable {}, so the cluster fills it in nowhere else: give \
+                 its value in the environment or in `.env`",
+                hidden.key.name
+            )));
+        }
         let text = match self.node.get("environment") {
             Some(variable) => {
                 let name = variable.text()?;
                 let unset = || variable.error(format!("the variable {name} is not set"));
-                variable.source.variables.get(name).ok_or_else(unset)?
+                variable.source.variables.get(name).ok_or_else(unset)?.text.as_str()
             }
             None => self
                 .node

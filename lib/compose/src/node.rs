@@ -2,6 +2,7 @@
 //! together.
 
 use crate::error::{Error, Result};
+use crate::filled::{Filled, Variables};
 use crate::report::Report;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,7 +21,6 @@ const FILE_COST_BYTES: usize = 16 << 10;
 const PATH_BYTES_MAX: usize = 4_096;
 const NAME_BYTES_MAX: usize = 255;
 
-pub(crate) type Variables = BTreeMap<String, String>;
 pub(crate) type Entries = BTreeMap<String, Node>;
 
 /// A file, and what its paths and variables refer to.
@@ -50,6 +50,8 @@ pub(crate) struct Node {
     pub(crate) is_anchored: bool,
     /// For a path, where it began as the user wrote it.
     pub(crate) path_start: PathStart,
+    /// The text with variables from which the value was made.
+    pub(crate) filled: Option<Rc<Filled>>,
 }
 
 /// Where a path begins.
@@ -91,6 +93,7 @@ impl Node {
             key: "".into(),
             tag: None,
             body: Body::Null,
+            filled: None,
             is_anchored: false,
             path_start: PathStart::Root,
         }
@@ -104,6 +107,7 @@ impl Node {
             key: self.key.clone(),
             tag: None,
             body,
+            filled: self.filled.clone(),
             is_anchored: false,
             path_start: PathStart::Root,
         }
@@ -111,6 +115,19 @@ impl Node {
 
     pub(crate) fn with_text(&self, text: impl Into<String>) -> Self {
         self.with(Body::Text(text.into()))
+    }
+
+    pub(crate) fn with_filled(&self, filled: Filled) -> Self {
+        let node = self.with_text(filled.text.as_str());
+        Self { filled: Some(Rc::new(filled)), ..node }
+    }
+
+    /// The data of a secret or config, if variables have given it.
+    pub(crate) fn secret_text(&self) -> Option<&Filled> {
+        match self.text_at("environment") {
+            Some(name) => self.source.variables.get(name),
+            None => self.get("content")?.filled.as_deref(),
+        }
     }
 
     /// A mapping of these texts, with this node's file, line and key.
@@ -291,6 +308,7 @@ impl Node {
 
     fn bytes(&self) -> usize {
         let own = size_of::<Self>() + self.key.len() + self.as_text().map_or(0, str::len);
+        let own = own + self.filled.as_deref().map_or(0, Filled::bytes);
         own + self.children().into_iter().map(Self::bytes).sum::<usize>()
     }
 
@@ -306,7 +324,7 @@ impl Node {
             Some(rest) => {
                 let home = self.source.variables.get("HOME");
                 let home = home.ok_or_else(|| self.error("`~` needs the variable HOME"))?;
-                joined(home.as_ref(), rest.as_ref())
+                joined(home.text.as_ref(), rest.as_ref())
             }
         };
         if path.is_relative() && self.is_standalone() {

@@ -43,7 +43,7 @@ pub(crate) fn of_source(source: &Node, dir: &Path) -> Option<String> {
         _ if source.is_standalone() => return Some(text.to_owned()),
         PathStart::Folder => relative(dir, text.as_ref()),
         PathStart::Home => {
-            let home = source.source.variables.get("HOME")?;
+            let home = &source.source.variables.get("HOME")?.text;
             Path::new("~").join(relative(home.as_ref(), text.as_ref()))
         }
     };

@@ -1,5 +1,6 @@
 //! Recognises the data of a project's secrets in other texts, such as comments.
 
+use crate::filled::Origin;
 use crate::node::{Files, Node};
 
 /// How many lines of each secret are looked for.
@@ -18,7 +19,7 @@ impl SecretData {
         let mut all = Vec::new();
         for secret in root.get("secrets").map(Node::children).unwrap_or_default() {
             let content = secret.text_at("content").map(str::to_owned);
-            let variable = || secret.source.variables.get(secret.text_at("environment")?).cloned();
+            let variable = || secret.secret_text().map(|filled| filled.text.clone());
             let file = || files.text(&secret.get("file")?.path().ok()?).ok();
             let data = content.or_else(variable).or_else(file).unwrap_or_default();
             let mut lines: Vec<_> = data.lines().map(str::trim).collect();
@@ -40,6 +41,7 @@ impl SecretData {
     /// Whether any value in or below `node` has it.
     pub(crate) fn is_below(&self, node: &Node) -> bool {
         node.as_text().is_some_and(|text| self.is_in(text))
+            || node.filled.as_ref().is_some_and(|filled| filled.has(Origin::Hidden))
             || node.children().into_iter().any(|child| self.is_below(child))
     }
 }

@@ -55,6 +55,8 @@ impl Network {
 #[derive(Debug, Clone)]
 pub struct Secret {
     pub kind: SecretKind,
+    /// Its key in the file.
+    pub key: String,
     pub name: String,
     /// Where the secret is declared, as `FILE:LINE`.
     pub place: String,

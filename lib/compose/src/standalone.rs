@@ -2,9 +2,12 @@
 
 use crate::convert::convert;
 use crate::error::Result;
-use crate::load::{Input, PROJECT_NAME, load};
+use crate::load::{Input, PROJECT_NAME, load_with};
 use crate::stack::Stack;
+use crate::supply::Supply;
+use crate::taken::Taken;
 use shoal_wire::v1::stack::StackBasis;
+use shoal_wire::v1::variables::StackVariables;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -19,13 +22,27 @@ const FILE_NAME: &str = "compose.yaml";
 /// As [`convert`]. A relative path that is new to the stack is one, and so is any other file that
 /// the result would depend on.
 pub fn standalone(text: &str, name: &str, basis: &StackBasis) -> Result<(Stack, String)> {
+    edited(text, name, basis, &StackVariables::default()).map(|(stack, file, _)| (stack, file))
+}
+
+/// As [`standalone`], for a text that may use the stored variables and the placeholders of the
+/// current version's template.
+///
+/// # Errors
+/// As [`standalone`], and if a variable has lost its value.
+pub fn edited(
+    text: &str,
+    name: &str,
+    basis: &StackBasis,
+    stored: &StackVariables,
+) -> Result<(Stack, String, Taken)> {
     let read = |path: &Path| match path.to_str() {
         Some(FILE_NAME) => Ok(text.as_bytes().to_vec()),
         Some(".env") => Err(io::ErrorKind::NotFound.into()),
         _ => Err(io::Error::other("no other file is read here: use `shoal stack deploy`")),
     };
     let files = [FILE_NAME.into()];
-    let mut project = load(&Input {
+    let input = Input {
         dir: PathBuf::new(),
         files: &files,
         env_files: &[],
@@ -34,11 +51,14 @@ pub fn standalone(text: &str, name: &str, basis: &StackBasis) -> Result<(Stack, 
         interpolate: true,
         read: &read,
         check_link: &|_, _| Ok(()),
-    })?;
+    };
+    let mut project = load_with(&input, Supply::of(stored))?;
     if project.travels(basis) {
         project.settle_as_before(name, basis);
     }
-    Ok((convert(&project, name, basis, true)?, project.to_yaml_without_secrets()))
+    let stack = convert(&project, name, basis, true)?;
+    let taken = project.taken(&stack)?;
+    Ok((stack, project.to_yaml_without_secrets(), taken))
 }
 
 #[cfg(test)]

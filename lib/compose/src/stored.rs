@@ -40,22 +40,32 @@ impl Project<'_> {
     /// One file that means the same as the project, except that it lacks the data of secrets. It
     /// has the order and the comments of the first file.
     pub fn to_yaml_without_secrets(&self) -> String {
+        let (resolved, secrets) = self.resolved();
+        self.written(&resolved, &secrets)
+    }
+
+    /// The tree of that file, and the data that it must not have.
+    pub(crate) fn resolved(&self) -> (Node, SecretData) {
         let secrets = SecretData::of(&self.root, &self.files);
         let mut resolved = self.root.clone();
         self.name_paths(&mut resolved, |name| self.settled.contains_key(name));
         short::make_portable(&mut resolved, &self.root.source.dir);
         drop_own_keys(&mut resolved);
         drop_secrets(&mut resolved, &secrets);
+        (resolved, secrets)
+    }
+
+    pub(crate) fn written(&self, resolved: &Node, secrets: &SecretData) -> String {
         let is_faithful = |text: &String| {
             read(text, &resolved.source.name).is_some_and(|mut again| {
                 drop_own_keys(&mut again);
-                again.has_value_of(&resolved)
+                again.has_value_of(resolved)
             })
         };
-        self.laid_out(&resolved, &secrets)
+        self.laid_out(resolved, secrets)
             .filter(is_faithful)
-            .or_else(|| Some(yaml::write_in_order(&resolved, 0)).filter(is_faithful))
-            .unwrap_or_else(|| yaml::write(&resolved, true))
+            .or_else(|| Some(yaml::write_in_order(resolved, 0)).filter(is_faithful))
+            .unwrap_or_else(|| yaml::write(resolved, true))
     }
 
     fn laid_out(&self, resolved: &Node, secrets: &SecretData) -> Option<String> {

@@ -1,8 +1,11 @@
 //! Variables: `${NAME:-default}` and its relatives, and files of `NAME=VALUE` lines.
 
 use crate::error::{Error, Result};
-use crate::node::{Body, Files, Node, PathStart, Variables};
+use crate::filled::{Filled, Origin, Variables};
+use crate::node::{Body, Files, Node, PathStart};
 use crate::report::Report;
+use crate::supply::Ledger;
+use shoal_wire::v1::variables::VariableKey;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::rc::Rc;
@@ -19,8 +22,20 @@ pub(crate) struct Interpolation<'a> {
     warned: BTreeSet<String>,
 }
 
-type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
-type Filled = std::result::Result<String, Problem>;
+type Lookup<'a> = &'a dyn Fn(&str) -> Option<Filled>;
+type Outcome = std::result::Result<Filled, Problem>;
+
+/// A file of `NAME=VALUE` lines.
+pub(crate) struct EnvFile<'a> {
+    /// Its name in messages.
+    pub(crate) name: &'a str,
+    /// The file in the keys of its variables.
+    pub(crate) scope: &'a str,
+    pub(crate) text: &'a str,
+    pub(crate) origin: Origin,
+    /// Its values are taken as they are written.
+    pub(crate) raw: bool,
+}
 
 /// An error that has no file and line yet.
 #[derive(thiserror::Error, Debug)]
@@ -34,7 +49,8 @@ enum Problem {
 /// `$PWD/a` is another way to write `./a`, although it becomes an absolute path.
 fn begins_in_working_directory(text: &str, variables: &Variables) -> bool {
     let first = text.split(['/', ':', '}', '-']).next();
-    matches!(first, Some("$PWD" | "${PWD")) && variables.get("PWD").is_some_and(|it| !it.is_empty())
+    matches!(first, Some("$PWD" | "${PWD"))
+        && variables.get("PWD").is_some_and(|it| !it.text.is_empty())
 }
 
 impl<'a> Interpolation<'a> {
@@ -53,7 +69,11 @@ impl<'a> Interpolation<'a> {
             self.warn_of_unset(&node.source.name, node.line);
             match filled.map_err(|problem| node.error(problem)) {
                 Err(error) if self.files.is_spent() => return Err(error),
-                filled => node.body = node.reported(filled).map_or(Body::Wrong, Body::Text),
+                filled => {
+                    node.filled = node.reported(filled).map(Rc::new);
+                    let text = node.filled.as_ref().map(|filled| filled.text.clone());
+                    node.body = text.map_or(Body::Wrong, Body::Text);
+                }
             }
         }
         node.children_mut().into_iter().try_for_each(|child| self.tree(child))
@@ -68,13 +88,13 @@ impl<'a> Interpolation<'a> {
         }
     }
 
-    fn text(&mut self, mut rest: &str, lookup: Lookup<'_>, depth: usize) -> Filled {
+    fn text(&mut self, mut rest: &str, lookup: Lookup<'_>, depth: usize) -> Outcome {
         if depth > NESTING_MAX {
             return Err(Problem::Value(format!(
                 "variables are nested more than {NESTING_MAX} levels deep"
             )));
         }
-        let mut out = String::new();
+        let mut out = Filled::default();
         while let Some((before, after)) = rest.split_once('$') {
             let (value, length) = if let Some(inner) = after.strip_prefix('{') {
                 let end = closing(inner)
@@ -82,36 +102,39 @@ impl<'a> Interpolation<'a> {
                 (self.expression(&inner[..end], lookup, depth)?, end + 2)
             } else {
                 match name_of(after) {
-                    "" => ("$".to_owned(), usize::from(after.starts_with('$'))),
+                    "" => (Filled::plain("$"), usize::from(after.starts_with('$'))),
                     name => (self.expression(name, lookup, depth)?, name.len()),
                 }
             };
-            self.files.spend(value.len()).map_err(|err| Problem::Value(err.to_string()))?;
-            out.extend([before, &value]);
+            self.files.spend(value.bytes()).map_err(|err| Problem::Value(err.to_string()))?;
+            out.text.push_str(before);
+            out.push(value);
             rest = &after[length..];
         }
-        Ok(out + rest)
+        out.text.push_str(rest);
+        Ok(out)
     }
 
     /// Evaluates the text between `${` and `}`.
-    fn expression(&mut self, text: &str, lookup: Lookup<'_>, depth: usize) -> Filled {
+    fn expression(&mut self, text: &str, lookup: Lookup<'_>, depth: usize) -> Outcome {
         let name = name_of(text);
         let rest = &text[name.len()..];
         let mut value = lookup(name);
         if rest.is_empty() && !name.is_empty() {
             self.unset.extend(value.is_none().then(|| name.to_owned()));
-            return Ok(value.unwrap_or_default());
+            return Ok(value.unwrap_or_else(|| Filled::named(name, "", Origin::Unset)));
         }
-        value.take_if(|value| rest.starts_with(':') && value.is_empty());
+        let empty = value
+            .take_if(|it| rest.starts_with(':') && it.text.is_empty() && !it.has(Origin::Hidden));
         let operation = rest.strip_prefix(':').unwrap_or(rest).split_at_checked(1);
         match (operation.filter(|_| !name.is_empty()), value) {
             (Some(("-" | "?", _)), Some(value)) => Ok(value),
-            (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => {
-                self.text(word, lookup, depth + 1)
+            (Some(("-", word)), value @ None) | (Some(("+", word)), value @ Some(_)) => {
+                Ok(self.text(word, lookup, depth + 1)?.after_testing(value.or(empty)))
             }
-            (Some(("+", _)), None) => Ok(String::new()),
+            (Some(("+", _)), None) => Ok(Filled::default().after_testing(empty)),
             (Some(("?", word)), None) => {
-                let why = self.text(word, lookup, depth + 1)?;
+                let why = self.text(word, lookup, depth + 1)?.text;
                 let text = format!("required variable {name} is missing a value: {why}");
                 Err(Problem::Value(text.trim_end_matches([':', ' ']).to_owned()))
             }
@@ -123,14 +146,16 @@ impl<'a> Interpolation<'a> {
     }
 
     /// Adds the variables of an env file to `found`. Its values may use those of `outer`, and then
-    /// those found so far.
+    /// those found so far. Returns the names that the file has.
     pub(crate) fn env_file(
         &mut self,
-        (name, text): (&str, &str),
-        raw: bool,
+        &EnvFile { name, scope, text, origin, raw }: &EnvFile<'_>,
+        ledger: &Ledger<'_>,
         outer: &Variables,
         found: &mut Variables,
-    ) -> Result<()> {
+    ) -> Result<BTreeSet<String>> {
+        let key_of = |name: &str| VariableKey { file: scope.to_owned(), name: name.to_owned() };
+        let mut names = BTreeSet::new();
         let mut lines = text.lines().zip(1..);
         while let Some((line, number)) = lines.next() {
             // No message quotes the line: it may hold a password.
@@ -151,7 +176,7 @@ impl<'a> Interpolation<'a> {
             }
             let value = match value {
                 None => outer.get(key).cloned(),
-                Some(value) if raw => Some(value.to_owned()),
+                Some(value) if raw => Some(Filled::plain(value)),
                 Some(value) => {
                     let mut after = lines.clone();
                     let template = unquoted(value, &mut after.by_ref().map(|(line, _)| line));
@@ -159,7 +184,10 @@ impl<'a> Interpolation<'a> {
                     // could have one. So that search counts against the budget.
                     let cost = if template.is_ok() { 0 } else { text.len() };
                     self.files.spend(cost).map_err(|err| Error::Invalid(placed(&err)))?;
-                    let lookup = |name: &str| outer.get(name).or_else(|| found.get(name)).cloned();
+                    let lookup = |name: &str| {
+                        let stored = || ledger.stored_value(&key_of(name)).filter(|_| name != key);
+                        outer.get(name).or_else(|| found.get(name)).cloned().or_else(stored)
+                    };
                     match template.and_then(|template| self.text(&template, &lookup, 0)) {
                         Ok(filled) => {
                             lines = after;
@@ -169,18 +197,20 @@ impl<'a> Interpolation<'a> {
                         Err(Problem::Syntax(why)) => {
                             let text = format!("the value is taken as it is written: {why}");
                             report.warn(name, number, placed(&text));
-                            Some(value.to_owned())
+                            Some(Filled::plain(value))
                         }
                         Err(problem) => return Err(Error::Invalid(placed(&problem))),
                     }
                 }
             };
             self.warn_of_unset(name, number);
-            let cost = size_of::<Node>() + value.as_ref().map_or(0, String::len);
+            let cost = size_of::<Node>() + value.as_ref().map_or(0, Filled::bytes);
             self.files.spend(cost).map_err(|err| Error::Invalid(placed(&err)))?;
+            let value = value.map(|value| ledger.choose(key_of(key), value, origin));
             found.extend(value.map(|value| (key.to_owned(), value)));
+            names.insert(key.to_owned());
         }
-        Ok(())
+        Ok(names)
     }
 }
 

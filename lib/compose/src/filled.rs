@@ -1,0 +1,99 @@
+//! A text that remembers which variables went into it, and where each of them came from.
+
+use shoal_wire::v1::variables::VariableKey;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+/// The variables that describe this computer and this command. The cluster never gives or gets one.
+pub(crate) const OF_COMMAND: [&str; 3] = ["HOME", "PWD", "COMPOSE_PROJECT_NAME"];
+
+pub(crate) type Variables = BTreeMap<String, Filled>;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Filled {
+    pub(crate) text: String,
+    /// The parts of the text that are values, in their order.
+    pub(crate) spans: Vec<(Range<usize>, Rc<Variable>)>,
+    /// The variables whose values the text has, also by way of other variables.
+    pub(crate) shown: Vec<Rc<Variable>>,
+    /// Those of which only counted whether they have a value, as in `${NAME:+other}`.
+    pub(crate) tested: Vec<Rc<Variable>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Variable {
+    pub(crate) key: VariableKey,
+    pub(crate) value: String,
+    pub(crate) origin: Origin,
+}
+
+/// Where a value came from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The process's environment, or a line of a file that uses it.
+    Environment,
+    /// A file that is part of the commit.
+    Git,
+    /// Any other file of this computer.
+    Local,
+    Cluster,
+    /// The cluster knows the variable, and tells nobody its value.
+    Hidden,
+    Unset,
+}
+
+impl Filled {
+    pub(crate) fn plain(text: impl Into<String>) -> Self {
+        Self { text: text.into(), ..Self::default() }
+    }
+
+    /// A variable that belongs to no env file.
+    pub(crate) fn named(name: &str, value: &str, origin: Origin) -> Self {
+        Self::plain(value)
+            .into_variable(VariableKey { file: String::new(), name: name.into() }, origin)
+    }
+
+    /// Makes the whole text the value of one more variable.
+    pub(crate) fn into_variable(mut self, key: VariableKey, origin: Origin) -> Self {
+        let is_of_command = key.file.is_empty() && OF_COMMAND.contains(&key.name.as_str());
+        let variable = Rc::new(Variable { key, value: self.text.clone(), origin });
+        // A line in git is like a text of the Compose file, and keeps the places of its values.
+        let keeps_spans = origin == Origin::Git && !self.spans.is_empty();
+        if !is_of_command && !keeps_spans && origin != Origin::Unset {
+            self.spans = vec![(0..self.text.len(), variable.clone())];
+        }
+        self.shown.push(variable);
+        self
+    }
+
+    pub(crate) fn push(&mut self, other: Self) {
+        let start = self.text.len();
+        let moved = other.spans.into_iter().map(|(at, it)| (start + at.start..start + at.end, it));
+        self.spans.extend(moved);
+        self.text.push_str(&other.text);
+        self.shown.extend(other.shown);
+        self.tested.extend(other.tested);
+    }
+
+    /// Notes that the text was chosen by whether `other` has a value.
+    pub(crate) fn after_testing(mut self, other: Option<Self>) -> Self {
+        self.tested.extend(other.and_then(|mut other| other.shown.pop()));
+        self
+    }
+
+    /// The first variable of this origin that the text has.
+    pub(crate) fn first_of(&self, origin: Origin) -> Option<&Variable> {
+        self.shown.iter().map(|variable| &**variable).find(|variable| variable.origin == origin)
+    }
+
+    pub(crate) fn has(&self, origin: Origin) -> bool {
+        self.first_of(origin).is_some()
+    }
+
+    /// About how much memory a copy takes.
+    pub(crate) fn bytes(&self) -> usize {
+        let uses = self.spans.len() + self.shown.len() + self.tested.len();
+        self.text.len() + uses * size_of::<Variable>()
+    }
+}

@@ -1,0 +1,182 @@
+//! Chooses between the variables of this computer's files and those that the cluster stores.
+
+use crate::filled::{Filled, OF_COMMAND, Origin, Variable, Variables};
+use crate::node::Node;
+use shoal_wire::v1::variables::{StackVariables, TextPiece, VariableKey};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+/// Where a text names files of this computer. `*` is every item or value.
+const LOCAL_PATHS: &str = "include services.*.env_file services.*.label_file services.*.extends \
+    services.*.security_opt services.*.build secrets.*.file configs.*.file";
+/// Where a text names a variable of this computer.
+const LOCAL_NAMES: &str = "secrets.*.environment configs.*.environment";
+/// The keys that are gone once the files are merged.
+const STRUCTURE: &str =
+    "include services.*.env_file services.*.label_file services.*.extends services.*.profiles";
+
+/// What the cluster has for a stack, and how that meets the files of this computer.
+#[derive(Clone, Copy)]
+pub struct Supply<'a> {
+    pub stored: &'a StackVariables,
+    /// Whether what is stored wins against a local file that differs.
+    pub prefers_stored: bool,
+    /// Whether the `.env` of the working directory counts too, as it does if the user has named no
+    /// Compose file.
+    pub reads_working_env: bool,
+    /// Whether the commit has the file as it is now.
+    pub is_in_git: &'a dyn Fn(&Path) -> bool,
+}
+
+impl<'a> Supply<'a> {
+    /// For a project that is in no repository, and whose own files win.
+    pub fn of(stored: &'a StackVariables) -> Self {
+        Self { stored, prefers_stored: false, reads_working_env: false, is_in_git: &|_| false }
+    }
+}
+
+/// What one loading of the files gets from a [`Supply`], and has to tell the cluster afterwards.
+#[derive(Default)]
+pub(crate) struct Ledger<'a> {
+    pub(crate) supply: Option<Supply<'a>>,
+    /// `None` for a variable that only secrets use.
+    pub(crate) stored: BTreeMap<&'a VariableKey, Option<&'a str>>,
+    pub(crate) deployed: BTreeMap<&'a VariableKey, &'a TextPiece>,
+    /// The folder of the first Compose file.
+    pub(crate) dir: PathBuf,
+    /// The files that have filled in `${NAME}`, as messages show them.
+    pub(crate) variable_files: Vec<String>,
+    /// The env files of services that git does not have.
+    pub(crate) local_files: BTreeSet<String>,
+    /// The stored variables that their env file lacks on this computer.
+    pub(crate) lacking: BTreeSet<VariableKey>,
+    /// The variables that have chosen files or profiles.
+    pub(crate) structural: Vec<Rc<Variable>>,
+}
+
+impl<'a> Ledger<'a> {
+    pub(crate) fn new(supply: Supply<'a>) -> Self {
+        let all = supply.stored.variables.iter();
+        let stored = all.map(|variable| (&variable.key, variable.value.as_deref())).collect();
+        Self { supply: Some(supply), stored, deployed: supply.stored.deployed(), ..Self::default() }
+    }
+
+    pub(crate) fn prefers_stored(&self) -> bool {
+        self.supply.is_some_and(|supply| supply.prefers_stored)
+    }
+
+    pub(crate) fn has_file(&self, name: &str) -> bool {
+        self.supply.is_some_and(|supply| supply.stored.files.iter().any(|file| file == name))
+    }
+
+    pub(crate) fn origin_of(&self, path: &Path) -> Origin {
+        let is_in_git = self.supply.is_some_and(|supply| (supply.is_in_git)(path));
+        if is_in_git { Origin::Git } else { Origin::Local }
+    }
+
+    /// What a file is called in every checkout of the project. `written` is its path in the file.
+    pub(crate) fn name_of(&self, path: &Path, written: &str) -> String {
+        path.strip_prefix(&self.dir)
+            .map_or_else(|_| written.to_owned(), |it| it.display().to_string())
+    }
+
+    pub(crate) fn stored_value(&self, key: &VariableKey) -> Option<Filled> {
+        if key.file.is_empty() && OF_COMMAND.contains(&key.name.as_str()) {
+            return None;
+        }
+        let value = *self.stored.get(key)?;
+        let origin = if value.is_some() { Origin::Cluster } else { Origin::Hidden };
+        Some(Filled::plain(value.unwrap_or_default()).into_variable(key.clone(), origin))
+    }
+
+    pub(crate) fn stored_values(&self, file: &str) -> Variables {
+        let own = self.stored.keys().filter(|key| key.file == file);
+        own.filter_map(|key| Some((key.name.clone(), self.stored_value(key)?))).collect()
+    }
+
+    /// The value that counts for a line of a file with this origin.
+    pub(crate) fn choose(&self, key: VariableKey, line: Filled, origin: Origin) -> Filled {
+        if line.has(Origin::Environment) || line.has(Origin::Hidden) {
+            let origin = if origin == Origin::Git { origin } else { Origin::Environment };
+            return line.into_variable(key, origin);
+        }
+        let deployed = || {
+            let piece = self.deployed.get(&key).filter(|_| origin == Origin::Local)?;
+            Some(Filled::plain(piece.text.as_str()).into_variable(key.clone(), Origin::Cluster))
+        };
+        let other = self.prefers_stored().then(|| self.stored_value(&key).or_else(deployed));
+        let other = other.flatten().filter(|it| it.text != line.text || it.has(Origin::Hidden));
+        other.unwrap_or_else(|| line.into_variable(key, origin))
+    }
+
+    /// The values for the placeholders in the template of the current version.
+    pub(crate) fn placeholders(&self) -> Variables {
+        let fillings = self.supply.iter().flat_map(|supply| supply.stored.current.iter().flatten());
+        let values = fillings.flat_map(|filling| filling.variables()).filter_map(|(key, piece)| {
+            let as_before = Filled::plain(piece.text.as_str());
+            let as_before = as_before.into_variable(key.clone(), Origin::Environment);
+            let value = if piece.stored { self.stored_value(key)? } else { as_before };
+            Some((piece.placeholder.clone(), value))
+        });
+        values.collect()
+    }
+
+    /// Looks at a document whose variables were just filled in. Any deployer of the stack can set a
+    /// stored variable, so none may lead to the files or the variables of whoever deploys next.
+    pub(crate) fn review(&mut self, document: &mut Node) {
+        visit(document, STRUCTURE, &mut |node| {
+            self.structural.extend(node.filled.iter().flat_map(|filled| filled.shown.clone()));
+        });
+        if document.is_standalone() {
+            return;
+        }
+        visit(document, LOCAL_NAMES, &mut |node| refuse_stored(node, |_, _| true));
+        visit(document, LOCAL_PATHS, &mut |node| {
+            refuse_stored(node, |text, value| {
+                let is_word =
+                    value.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+                (value.is_empty() || !is_word) && may_leave_project(text)
+            });
+        });
+    }
+}
+
+/// Whether a path, or a list or an option with paths, may name a file outside of the project.
+pub fn may_leave_project(text: &str) -> bool {
+    text.contains("..") || text.split(['=', ':', ',']).any(|path| path.starts_with(['/', '~']))
+}
+
+/// `is_unsafe` gets the node's text and a stored value in it.
+pub(crate) fn refuse_stored(node: &mut Node, is_unsafe: fn(&str, &str) -> bool) {
+    let Some(filled) = node.filled.clone() else { return };
+    let mut stored = filled.shown.iter().filter(|variable| variable.origin == Origin::Cluster);
+    if let Some(variable) = stored.find(|variable| is_unsafe(&filled.text, &variable.value)) {
+        node.change(|node| {
+            Err(node.error(format!(
+                "the stored variable {} can't choose what is read on this computer: set it in the \
+                 environment or in `.env`",
+                variable.key.name
+            )))
+        });
+    }
+}
+
+/// Calls `work` for all that is at or below the paths, apart from the plain values of a build.
+fn visit(node: &mut Node, paths: &str, work: &mut dyn FnMut(&mut Node)) {
+    for path in paths.split(' ') {
+        let (key, rest) = path.split_once('.').unwrap_or((path, ""));
+        let children = match key {
+            "" if matches!(&*node.key, "args" | "labels" | "dockerfile_inline") => continue,
+            "" => {
+                work(node);
+                node.children_mut()
+            }
+            "*" => node.children_mut(),
+            key => Vec::from_iter(node.get_mut(key)),
+        };
+        for child in children {
+            visit(child, rest, work);
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! Finds out what a project has taken from variables and from files that git does not have.
+//!
+//! A value is stored for others to read only if the stored file shows it anyway. So this looks at
+//! the tree of that file, in which nothing is left of overridden keys, other profiles and secrets.
+
+use crate::error::Result;
+use crate::filled::{Filled, OF_COMMAND, Origin, Variable};
+use crate::load::Project;
+use crate::node::{Body, Node};
+use crate::stack::{Namespace, Secret, Stack};
+use crate::supply::Ledger;
+use shoal_model::secret::SecretKind;
+use shoal_model::variables::fingerprint;
+use shoal_wire::v1::variables::{Filling, TakenVariable, TakenVariables, TextPiece, VariableKey};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// Stands for the `${` of a placeholder while the template is written, which doubles each `$`.
+const PLACEHOLDER_START: &str = "\u{e000}{";
+/// The variables that choose what the project consists of.
+const SETTINGS: [&str; 2] = ["COMPOSE_FILE", "COMPOSE_PROFILES"];
+
+/// What a deployment has taken.
+#[derive(Debug, Clone, Default)]
+pub struct Taken {
+    /// What the cluster is told.
+    pub request: TakenVariables,
+    /// The names of the variables that differ from the cluster's, by their local files.
+    pub differences: BTreeMap<String, BTreeSet<String>>,
+    /// The secrets whose data comes from files that git does not have.
+    pub local_secrets: Vec<LocalSecret>,
+    /// The names of the variables whose values only the cluster had.
+    pub from_cluster: BTreeSet<String>,
+}
+
+/// A secret whose data a fresh clone lacks.
+#[derive(Debug, Clone)]
+pub struct LocalSecret {
+    pub name: String,
+    pub file: String,
+    pub fingerprint: String,
+}
+
+/// How a variable is used. A later variant outweighs an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Usage {
+    Tested,
+    InSecret,
+    Shown,
+}
+
+impl Project<'_> {
+    /// What `stack`, the conversion of this project, has taken.
+    ///
+    /// # Errors
+    /// A variable has lost its value, or one that only secrets use is wanted elsewhere.
+    pub fn taken(&self, stack: &Stack) -> Result<Taken> {
+        let mut survey = self.survey(&stack.name);
+        for secret in stack.secrets.iter().filter(|secret| secret.kind == SecretKind::Secret) {
+            let node = self.root.get("secrets").and_then(|all| all.get(&secret.key));
+            node.into_iter().for_each(|node| survey.secret(secret, node));
+        }
+        self.report.verdict(Ok(survey.finish()))
+    }
+
+    /// The texts into which variables were filled, also if the files have errors. The errors of
+    /// [`Self::taken`] join those that the conversion reports.
+    pub fn fillings(&self, stack: &str) -> Vec<Filling> {
+        self.survey(stack).taken.request.fillings
+    }
+
+    fn survey<'s>(&'s self, stack: &'s str) -> Survey<'s> {
+        let (taken, uses, placeholders) = Default::default();
+        let mut survey = Survey { ledger: &self.ledger, stack, taken, uses, placeholders };
+        let (mut tree, secrets) = self.resolved();
+        survey.walk(&mut tree, &mut Vec::new());
+        if !survey.taken.request.fillings.is_empty() {
+            let template = self.written(&tree, &secrets);
+            survey.taken.request.template = template.replace(PLACEHOLDER_START, "${");
+        }
+        for config in self.root.get("configs").map(Node::children).unwrap_or_default() {
+            let name = config.text_at("environment");
+            if let Some(filled) = name.and_then(|name| config.source.variables.get(name)) {
+                survey.text(config, filled, &["configs".to_owned(), config.key.to_string()], 0);
+            }
+        }
+        let settings = SETTINGS.iter().filter_map(|name| self.root.source.variables.get(*name));
+        settings.for_each(|filled| survey.note(&filled.shown, Usage::Shown));
+        survey.note(&self.ledger.structural, Usage::Shown);
+        survey
+    }
+}
+
+struct Survey<'a> {
+    ledger: &'a Ledger<'a>,
+    stack: &'a str,
+    taken: Taken,
+    uses: BTreeMap<VariableKey, (Rc<Variable>, Usage)>,
+    placeholders: BTreeMap<String, Rc<Variable>>,
+}
+
+impl Survey<'_> {
+    /// Records the texts below `node`, and puts placeholders in place of their values.
+    fn walk(&mut self, node: &mut Node, path: &mut Vec<String>) {
+        match &mut node.body {
+            Body::List(items) => items.iter_mut().for_each(|item| self.walk(item, path)),
+            Body::Map(entries) => {
+                for (key, value) in entries {
+                    path.push(key.clone());
+                    self.walk(value, path);
+                    path.pop();
+                }
+            }
+            Body::Null | Body::Plain(_) | Body::Text(_) | Body::Wrong => self.leaf(node, path),
+        }
+    }
+
+    fn leaf(&mut self, node: &mut Node, path: &[String]) {
+        let Some(filled) = node.filled.clone() else { return };
+        // Of the short forms that were taken apart, only `NAME=VALUE` can be put together again.
+        let name = node.as_text().and_then(|text| filled.text.strip_suffix(text));
+        let start = name.filter(|name| name.is_empty() || name.ends_with('=')).map(str::len);
+        let start =
+            start.filter(|start| filled.spans.first().is_some_and(|it| it.0.start >= *start));
+        let pieces = self.text(node, &filled, path, start.unwrap_or(0));
+        let is_path =
+            path.last().is_some_and(|key| ["source", "context", "file"].contains(&&**key));
+        if start.is_some() && !is_path {
+            let marked = pieces.into_iter().map(|piece| match piece.variable {
+                Some(_) => format!("{PLACEHOLDER_START}{}}}", piece.placeholder),
+                None => piece.text,
+            });
+            node.body = Body::Text(marked.collect());
+        }
+    }
+
+    /// Records one text of the stored file, and returns its pieces from `start` on.
+    fn text(
+        &mut self,
+        node: &Node,
+        filled: &Filled,
+        path: &[String],
+        start: usize,
+    ) -> Vec<TextPiece> {
+        filled.shown.iter().for_each(|variable| self.check(node, variable));
+        self.note(&filled.shown, Usage::Shown);
+        self.note(&filled.tested, Usage::Tested);
+        let pieces = self.pieces(filled, start);
+        let (service, path) = match path {
+            [top, key, rest @ ..] if top == "services" => {
+                (Namespace(self.stack).service(key), rest)
+            }
+            _ => (String::new(), path),
+        };
+        if !filled.spans.is_empty() {
+            let filling = Filling { service, path: path.to_vec(), pieces: pieces.clone() };
+            self.taken.request.fillings.push(filling);
+        }
+        pieces
+    }
+
+    fn check(&self, node: &Node, Variable { key, value, origin }: &Variable) {
+        let (name, stack) = (&key.name, self.stack);
+        let had_value = || match self.ledger.stored.get(key) {
+            Some(stored) => *stored != Some(""),
+            None => self
+                .ledger
+                .deployed
+                .values()
+                .any(|it| it.placeholder == *name && !it.text.is_empty()),
+        };
+        match origin {
+            Origin::Hidden => node.refuse(format!(
+                "only secrets use the variable {name}, so the cluster fills it in nowhere else: use \
+                 the secret, for example with `x-secret-env`, or give the value in `.env`"
+            )),
+            Origin::Unset if had_value() => node.refuse(format!(
+                "the variable {name} had a value and now has none: set it in the environment, or \
+                 store one with `shoal env set -p {stack} {name}=VALUE`, which may be empty"
+            )),
+            Origin::Environment if value.is_empty() && had_value() => node.refuse(format!(
+                "the variable {name} had a value and is now empty in the environment: unset it, or \
+                 confirm that with `shoal env set -p {stack} {name}=`"
+            )),
+            _ => {}
+        }
+    }
+
+    fn note(&mut self, variables: &[Rc<Variable>], usage: Usage) {
+        for variable in variables {
+            let first = || (variable.clone(), usage);
+            let known = self.uses.entry(variable.key.clone()).or_insert_with(first);
+            // A later line of a file may build on an earlier one of the same name.
+            if usage >= known.1 && variable.origin != Origin::Unset {
+                *known = (variable.clone(), usage);
+            }
+        }
+    }
+
+    fn pieces(&mut self, filled: &Filled, mut start: usize) -> Vec<TextPiece> {
+        let plain = |text: &str| TextPiece { text: text.to_owned(), ..TextPiece::default() };
+        let mut pieces = Vec::new();
+        for (range, variable) in &filled.spans {
+            pieces.push(plain(&filled.text[start..range.start]));
+            pieces.push(TextPiece {
+                text: variable.value.clone(),
+                variable: Some(variable.key.clone()),
+                placeholder: self.placeholder(variable),
+                stored: matches!(variable.origin, Origin::Local | Origin::Cluster),
+            });
+            start = range.end;
+        }
+        pieces.push(plain(&filled.text[start..]));
+        pieces.retain(|piece| piece.variable.is_some() || !piece.text.is_empty());
+        pieces
+    }
+
+    /// `NAME`, or `web_env_NAME` for a variable of `web.env`.
+    fn placeholder(&mut self, variable: &Rc<Variable>) -> String {
+        let VariableKey { file, name } = &variable.key;
+        let whole = if file.is_empty() { name.clone() } else { format!("{file}_{name}") };
+        let whole = whole.trim_start_matches(|it: char| !it.is_ascii_alphabetic() && it != '_');
+        let mut name = whole.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+        loop {
+            let holder = self.placeholders.entry(name.clone()).or_insert_with(|| variable.clone());
+            if holder.key == variable.key && holder.value == variable.value {
+                return name;
+            }
+            name.push('_');
+        }
+    }
+
+    fn secret(&mut self, secret: &Secret, node: &Node) {
+        let Some(data) = secret.spec.as_ref().and_then(|spec| spec.data.as_ref()) else { return };
+        let ledger = self.ledger;
+        let path = node.get("file").and_then(|file| file.path().ok());
+        let path = path.filter(|path| ledger.origin_of(path) == Origin::Local);
+        let mut file = path.map(|path| ledger.name_of(&path, &path.to_string_lossy()));
+        if let Some(filled) = node.secret_text() {
+            self.note(&filled.shown, Usage::InSecret);
+            self.note(&filled.tested, Usage::Tested);
+            let local =
+                filled.shown.iter().find(|it| it.origin == Origin::Local && !self.agrees(it));
+            file = local.map(|variable| self.file_of(&variable.key));
+            let mut pieces = self.pieces(filled, 0);
+            // A new value replaces all of this data, so the cluster needs no second copy of it.
+            if let [whole] = pieces.as_mut_slice() {
+                whole.text.clear();
+            }
+            if !filled.spans.is_empty() {
+                self.taken.request.secrets.insert(secret.name.clone(), pieces);
+            }
+        }
+        let (name, fingerprint) = (secret.name.clone(), fingerprint(&data.0));
+        self.taken.local_secrets.extend(file.map(|file| LocalSecret { name, file, fingerprint }));
+    }
+
+    fn agrees(&self, variable: &Variable) -> bool {
+        self.ledger.stored.get(&variable.key) == Some(&Some(variable.value.as_str()))
+    }
+
+    fn file_of(&self, key: &VariableKey) -> String {
+        if key.file.is_empty() { self.ledger.variable_files.join(" or ") } else { key.file.clone() }
+    }
+
+    fn differs(&mut self, key: &VariableKey) {
+        let file = self.file_of(key);
+        self.taken.differences.entry(file).or_default().insert(key.name.clone());
+    }
+
+    fn finish(mut self) -> Taken {
+        let ledger = self.ledger;
+        for (key, (variable, usage)) in std::mem::take(&mut self.uses) {
+            if !(key.file.is_empty() && OF_COMMAND.contains(&key.name.as_str())) {
+                self.settle(&variable, usage);
+            }
+        }
+        for key in &ledger.lacking {
+            self.differs(key);
+            self.taken.request.removed.push(key.clone());
+        }
+        self.taken.request.files = ledger.local_files.iter().cloned().collect();
+        self.taken.request.revision = ledger.supply.map_or(0, |supply| supply.stored.revision);
+        self.taken
+    }
+
+    /// Decides what the cluster stores of one variable.
+    fn settle(&mut self, variable: &Variable, usage: Usage) {
+        let Variable { key, value, origin } = variable;
+        let stored = self.ledger.stored.get(key).copied();
+        let deployed = self.ledger.deployed.get(key);
+        let differs = match (origin, stored) {
+            (Origin::Local | Origin::Git, Some(Some(stored))) => stored != value.as_str(),
+            // The data of its secrets is compared instead.
+            (Origin::Local, Some(None)) => value.is_empty(),
+            (Origin::Git, Some(None)) => true,
+            (Origin::Local, None) => {
+                self.ledger.has_file(&key.file) || deployed.is_some_and(|it| it.text != *value)
+            }
+            _ => false,
+        };
+        if differs {
+            self.differs(key);
+        }
+        if *origin == Origin::Cluster {
+            self.taken.from_cluster.insert(key.name.clone());
+        }
+        let is_readable = match usage {
+            Usage::Shown => true,
+            Usage::InSecret => value.is_empty(),
+            Usage::Tested => value.is_empty() || self.agrees(variable),
+        };
+        let request = &mut self.taken.request;
+        let wanted = match origin {
+            Origin::Local | Origin::Cluster => is_readable.then(|| value.clone()),
+            // Only the name is stored, so that no default takes its place in the secret.
+            Origin::Environment if usage == Usage::InSecret && !is_readable => None,
+            Origin::Git => return request.removed.extend(stored.map(|_| key.clone())),
+            Origin::Unset => return request.blank.push(key.name.clone()),
+            Origin::Environment | Origin::Hidden => return,
+        };
+        if stored != Some(wanted.as_deref()) {
+            request.values.push(TakenVariable { key: key.clone(), value: wanted });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
