@@ -55,6 +55,14 @@ impl Checkout {
     }
 }
 
+/// Whether the present commit has the file with this content.
+pub(crate) fn is_committed(path: &Path, content: &[u8]) -> bool {
+    let path = path.canonicalize().unwrap_or_default();
+    let Some((dir, name)) = path.parent().zip(path.file_name()) else { return false };
+    let object = format!("HEAD:./{}", name.to_string_lossy());
+    !content.is_empty() && git(dir, &["cat-file", "blob", object.as_str()]) == content
+}
+
 /// The output of a command of git that only lists something. It is empty if that fails.
 pub(crate) fn git(dir: &Path, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Vec<u8> {
     let mut command = Command::new("git");

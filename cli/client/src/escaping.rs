@@ -19,7 +19,7 @@ macro_rules! eprintln {
 }
 
 pub(crate) fn write_stderr(message: std::fmt::Arguments<'_>, end: &str) {
-    let text = format!("{message}{end}");
+    let text = crate::masking::text(&format!("{message}{end}"));
     std::eprint!("{}", if std::io::stderr().is_terminal() { for_terminal(&text) } else { text });
 }
 

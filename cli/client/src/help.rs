@@ -35,7 +35,7 @@ Your cluster:
 const GROUPS: [(&str, &str); 6] = [
     (
         "Applications in a cluster",
-        "deploy rollback stack service route ingress cert secret config ui",
+        "deploy rollback env stack service route ingress cert secret config ui",
     ),
     (
         "The cluster and its machines",

@@ -18,6 +18,7 @@
 //! * `commands::folder` gives a command the stack and the cluster of the working directory.
 //! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a
 //!   release is called.
+//! * `masking` keeps the values of a stack's variables out of the output.
 //! * `escaping` replaces `eprint!` and `eprintln!`, so that no message sends control characters to
 //!   a terminal.
 //! * `archive` packs and unpacks the user's files, and `checkout` makes them the same on every
@@ -71,6 +72,7 @@ mod invocation;
 mod json;
 mod local_time;
 mod machine;
+mod masking;
 mod membership;
 mod program;
 mod render;

@@ -16,8 +16,10 @@ pub(crate) mod cluster;
 pub(crate) mod container;
 pub(crate) mod daemon;
 pub(crate) mod dns;
+pub(crate) mod env;
 mod expected;
 pub(crate) mod groups;
+mod here;
 pub(crate) mod image;
 pub(crate) mod ingress;
 pub(crate) mod machine;
@@ -74,6 +76,8 @@ pub(crate) enum Command {
     },
     /// Take a stack back to an earlier version
     Rollback(stack::RollbackArgs),
+    /// Manage the variables that the cluster keeps for a stack
+    Env(env::EnvArgs),
     /// Manage services
     #[command(visible_alias = "svc", subcommand)]
     Service(service::ServiceCommand),

@@ -35,6 +35,9 @@ pub(crate) enum ServiceCommand {
     History(HistoryArgs),
     /// Show how two versions of a service's spec differ
     Diff {
+        /// Show the values of the stack's variables in place of their names
+        #[arg(long)]
+        show_values: bool,
         /// Name or ID
         service: String,
         /// The old version (default: the previous one)

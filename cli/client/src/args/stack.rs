@@ -1,11 +1,9 @@
 //! `shoal stack …`
 
+pub(crate) use super::here::HERE;
 use super::output::ListArgs;
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
-
-/// Stands for the stack of the working directory. No stack can have this name.
-pub(crate) const HERE: &str = ".";
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
@@ -90,6 +88,9 @@ pub(crate) enum StackCommand {
     },
     /// Compare two versions of a stack
     Diff {
+        /// Show the values of the stack's variables in place of their names
+        #[arg(long)]
+        show_values: bool,
         /// Name of the stack; . is that of this folder
         #[arg(default_value = HERE)]
         stack: String,
@@ -178,7 +179,7 @@ pub(crate) struct RollbackArgs {
     /// The version to return to (default: the last earlier one that completed)
     #[arg(long, value_name = "VERSION")]
     pub(crate) to: Option<u64>,
-    /// Give secrets the data of that version back (default: they keep today's)
+    /// Give secrets and variables the values of that version back (default: they keep today's)
     #[arg(long)]
     pub(crate) restore_secrets: bool,
     /// Also take this service back although it has data (default: those stay as they are)
@@ -241,6 +242,10 @@ pub(crate) struct ConfigArgs {
 pub(crate) struct DeployArgs {
     #[command(flatten)]
     pub(crate) files: FileFlags,
+    /// Whose values count if .env, an env_file or a secret's file differs from what the cluster
+    /// has (default: ask)
+    #[arg(long, value_enum, value_name = "WHOSE")]
+    pub(crate) variables: Option<VariableChoice>,
     /// When to look up the digest of an image
     #[arg(long, value_enum, default_value_t = Resolve::Always)]
     pub(crate) resolve_image: Resolve,
@@ -307,6 +312,9 @@ pub(crate) struct WaitFlags {
     /// Show what would change, and whether it fits; change nothing
     #[arg(long)]
     pub(crate) plan: bool,
+    /// Show the values of the stack's variables in place of their names
+    #[arg(long)]
+    pub(crate) show_values: bool,
     /// Exit without waiting for the services; the cluster finishes the deployment
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub(crate) detach: Option<bool>,
@@ -323,4 +331,10 @@ pub(crate) enum Resolve {
     Always,
     Changed,
     Never,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum VariableChoice {
+    Local,
+    Stored,
 }

@@ -65,6 +65,7 @@ async fn on_daemon(client: &Client, mut command: Command, folder: &Folder) -> Re
         Command::Deploy { project_name, args, .. } => {
             stack::deploy(client, &args, project_name).await
         }
+        Command::Env(args) => super::env::dispatch(client, args).await,
         Command::Rollback(args) => stack::dispatch(client, StackCommand::Rollback(args)).await,
         Command::Stack(command) => stack::dispatch(client, command).await,
         Command::Access(command) => access::dispatch(client, command).await,

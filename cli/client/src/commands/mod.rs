@@ -24,6 +24,7 @@ pub(crate) mod departure;
 mod dial_stdio;
 mod dispatch;
 mod dns;
+mod env;
 mod events;
 mod explain;
 mod floating;
@@ -94,6 +95,7 @@ const CALLS_AT_ONCE_MAX: usize = 32;
 /// The text may quote what another user has written, so a terminal gets its control characters in a
 /// visible form.
 pub fn print(text: &str) -> Result<()> {
+    let text = &crate::masking::text(text);
     if std::io::stdout().is_terminal() { draw(&for_terminal(text)) } else { draw(text) }
 }
 

@@ -8,7 +8,11 @@ use shoal_wire::v1::plan::{PLAN, Plan, PlanRequest};
 
 /// Asks for the plan of `changes`, and prints it. It fails if a service does not fit.
 pub(crate) async fn show(client: &Client, changes: &PlanRequest) -> Result<()> {
-    report(&client.v1(&PLAN, &[]).body(changes).send().await?)
+    let plan = client.v1(&PLAN, &[]).body(changes).send().await?;
+    if let Some(service) = plan.services.iter().find(|service| !service.changes.is_empty()) {
+        super::env::hide_values_of_service(client, &service.name).await;
+    }
+    report(&plan)
 }
 
 /// Prints a plan. It fails if a service does not fit.

@@ -31,6 +31,7 @@ impl Scope {
     pub(super) fn of(command: &Command) -> Self {
         match command {
             Command::Deploy { .. }
+            | Command::Env(_)
             | Command::Rollback(_)
             | Command::Service(_)
             | Command::Stack(_)

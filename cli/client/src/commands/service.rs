@@ -51,7 +51,10 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
         ServiceCommand::Rollback(args) => rollback(client, args).await,
         ServiceCommand::Rollout(command) => rollout::dispatch(client, command).await,
         ServiceCommand::History(args) => rollout::history(client, &args).await,
-        ServiceCommand::Diff { service, from, to } => {
+        ServiceCommand::Diff { show_values, service, from, to } => {
+            if !show_values {
+                super::env::hide_values_of_service(client, &service).await;
+            }
             rollout::diff(client, &service, from, to).await
         }
         ServiceCommand::Runs(args) => rollout::runs(client, &args).await,

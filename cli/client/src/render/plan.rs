@@ -2,7 +2,7 @@
 
 use super::{human, list};
 use crate::json::{number, shown};
-use crate::local_time;
+use crate::{local_time, masking};
 use serde_json::Value;
 use shoal_model::error::escaped;
 use shoal_wire::docker::service::UpdateRules;
@@ -58,6 +58,7 @@ pub(crate) fn update_rules(rules: &UpdateRules) -> Vec<String> {
 
 /// `~ Image: nginx:1 → nginx:2`
 pub(crate) fn change(change: &Change) -> String {
+    let change = &masking::change(change);
     let name = field(change);
     let value = |value: &Value| match value.as_u64() {
         Some(ns) if DURATIONS.iter().any(|end| name.ends_with(end)) => {
@@ -69,6 +70,7 @@ pub(crate) fn change(change: &Change) -> String {
     match (&change.old, &change.new) {
         (Value::Null, new) => format!("+ {name}: {}", value(new)),
         (old, Value::Null) => format!("- {name}: {}", value(old)),
+        (old, new) if old == new => format!("~ {name}: {} (another value)", value(new)),
         (old, new) => format!("~ {name}: {} → {}", value(old), value(new)),
     }
 }

@@ -56,6 +56,7 @@ pub(super) fn stack(command: &mut Command) -> Option<&mut String> {
     match command {
         Command::Deploy { project_name, .. } => Some(project_name),
         Command::Rollback(args) => Some(&mut args.stack),
+        Command::Env(args) => Some(&mut args.stack),
         Command::Events(args) => args.stack.as_mut(),
         Command::Usage(args) => args.stack.as_mut(),
         Command::Stack(command) => of_stack_command(command),

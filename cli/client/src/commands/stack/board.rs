@@ -23,7 +23,7 @@ impl Board {
         }
         let (rows, columns) =
             terminal::size().filter(|size| size.0 > 1 && size.1 > 1).unwrap_or((24, 80));
-        let text = for_terminal(text);
+        let text = for_terminal(&crate::masking::text(text));
         let lines = text.lines().take(usize::from(rows) - 1);
         let text: String =
             lines.map(|line| human::ellipsis(line, usize::from(columns) - 1) + "\n").collect();

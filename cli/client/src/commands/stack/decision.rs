@@ -4,7 +4,9 @@ use super::{objects, outcome, versions, watch};
 use crate::args::stack::DecisionArgs;
 use crate::client::Client;
 use crate::commands::converge::until_interrupted;
+use crate::commands::env;
 use crate::error::{CliError, Result};
+use crate::masking;
 use crate::wait::{Changes, Look, goes_on, retry, wait_until};
 use shoal_wire::v1::stack::{ABORT, DeploymentState, PROMOTE, StackStatus};
 
@@ -24,6 +26,7 @@ pub(super) async fn abort(client: &Client, args: &DecisionArgs) -> Result<()> {
     if args.detach {
         return Ok(());
     }
+    masking::install(Some(env::mask(client, stack).await));
     let changes = Changes::watch(client, "service,task", None).await;
     let waiting = wait_until(changes, async || {
         let status = retry(client, || watch::status(client, stack)).await;

@@ -244,7 +244,8 @@ impl Draft<'_> {
         let objects = request(stack, args.with_registry_auth)?;
         let follows = self.follows.clone();
         let file = self.loaded.file.clone();
-        Ok(DeployRequest { follows, file, options, release, build_log, ..objects })
+        let variables = self.loaded.variables.clone();
+        Ok(DeployRequest { follows, file, options, release, build_log, variables, ..objects })
     }
 
     /// In place of an answer that was lost: the stack's new version, if it has one with this file.

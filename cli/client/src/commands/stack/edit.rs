@@ -4,7 +4,9 @@
 use super::{deploy, files, images, objects, versions, watch};
 use crate::args::stack::Resolve;
 use crate::client::Client;
+use crate::commands::env;
 use crate::error::Result;
+use crate::masking::Mask;
 use serde::Deserialize;
 use shoal_compose::Stack;
 use shoal_wire::docker::service as docker;
@@ -31,8 +33,9 @@ pub(crate) struct Edit {
 pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Result<Deployed> {
     objects::check_name(name)?;
     let Edit { file, follows, options, restore } = edit;
-    let basis = files::basis(client, name).await?;
-    let (mut stack, file) = shoal_compose::standalone(&file, name, &basis)?;
+    let (basis, stored) = tokio::try_join!(files::basis(client, name), env::stored(client, name))?;
+    let (mut stack, file, taken) = shoal_compose::edited(&file, name, &basis, &stored)?;
+    let mask = Mask::new(name, &stored, &taken.request.fillings);
     deploy::check_prune(&stack, &options)?;
     leave_out_unwritten(client, &mut stack).await?;
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
@@ -53,9 +56,13 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
         options,
         release,
         restore,
+        variables: stored.available.then_some(taken.request),
         ..deploy::request(stack, false)?
     };
     let mut deployed: Deployed = client.v1(&DEPLOY, &[name]).body(&request).send().await?;
+    for change in deployed.services.iter_mut().flat_map(|service| &mut service.changes) {
+        *change = mask.change(change);
+    }
     deploy::drop_repeated(&mut deployed.warnings, &warnings);
     deployed
         .warnings

@@ -1,16 +1,20 @@
 //! Gives the user's files and variables to the conversion.
 
-use super::discovery;
 use super::objects::{check_name, warn};
 use super::project::Paths;
-use crate::args::stack::{ConfigArgs, DeployArgs, FileFlags};
+use super::{discovery, variables};
+use crate::args::stack::{ConfigArgs, DeployArgs, FileFlags, VariableChoice};
 use crate::client::Client;
-use crate::commands::print;
+use crate::commands::{env, print};
 use crate::error::{CliError, Result};
-use crate::repository;
+use crate::masking::{self, Mask};
+use crate::{checkout, repository};
 use parking_lot::Mutex;
-use shoal_compose::{self as compose, FILE_BYTES_MAX, Input, PROJECT_NAME, Project, Stack};
+use shoal_compose::{
+    self as compose, FILE_BYTES_MAX, Input, PROJECT_NAME, Project, Stack, Supply, Taken,
+};
 use shoal_wire::v1::stack::{BASIS, StackBasis};
+use shoal_wire::v1::variables::{StackVariables, TakenVariables};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -33,30 +37,99 @@ pub(super) struct Loaded {
     pub(super) private_files: BTreeSet<PathBuf>,
     /// What the relative paths of binds have become.
     pub(super) paths: Paths,
+    /// `None` if the cluster stores no variables yet.
+    pub(super) variables: Option<TakenVariables>,
 }
 
 /// Reads the files as the stack `name`.
 pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> Result<Loaded> {
+    check_name(&name)?;
+    let (basis, stored) = tokio::try_join!(basis(client, &name), env::stored(client, &name))?;
+    let load = |choice| load(args, &name, &basis, &stored, choice);
+    let (mut loaded, mut taken) = load(args.variables.unwrap_or(VariableChoice::Local))?;
+    loaded.stack.warnings.iter().for_each(warn);
+    if !stored.available {
+        return Ok(loaded);
+    }
+    if args.variables.is_none() {
+        let choice = variables::choose(client, &name, &stored, &taken, args.wait.plan).await?;
+        if choice == VariableChoice::Stored {
+            (loaded, taken) = load(choice)?;
+        }
+    }
+    for note in variables::notes(&loaded.stack, &stored, &taken) {
+        if args.wait.plan {
+            print(&format!("{note}\n"))?;
+        } else if !args.wait.quiet {
+            eprintln!("{note}");
+        }
+    }
+    Ok(Loaded { variables: Some(taken.request), ..loaded })
+}
+
+/// From here on, the output has no values of variables, unless the user has asked for them.
+fn load(
+    args: &DeployArgs,
+    name: &str,
+    basis: &StackBasis,
+    stored: &StackVariables,
+    choice: VariableChoice,
+) -> Result<(Loaded, Taken)> {
     let flags = &args.files;
     let reader = Reader::default();
     let read = |path: &Path| reader.read(path);
-    let mut input = input(flags, &read)?;
-    let files = choose_files(&mut input)?;
+    let is_in_git = |path: &Path| read(path).is_ok_and(|it| checkout::is_committed(path, &it));
+    let prefers_stored = choice == VariableChoice::Stored;
+    let reads_working_env = flags.compose_file.is_empty();
+    let supply = Supply { stored, prefers_stored, reads_working_env, is_in_git: &is_in_git };
+    let input = input(flags, &read)?;
+    let files = files_to_deploy(&input, supply)?;
     let mut input = Input { files: &files, ..input };
-    let (mut project, name) = load_named(&mut input, Some(name))?;
-    let basis = basis(client, &name).await?;
+    input.variables.entry(PROJECT_NAME.to_owned()).or_insert_with(|| name.to_owned());
+    let mut project = compose::load_with(&input, supply)?;
+    let mut mask = Mask::new(name, stored, &project.fillings(name));
+    masking::install((!args.wait.show_values).then(|| mask.clone()));
     let folder = folder_of(&input);
-    let paths = Paths::settle(&mut project, (&name, &basis), &folder, args)?;
-    let stack = compose::convert(&project, &name, &basis, true);
-    project.warnings().iter().for_each(warn);
-    let stack = stack?;
+    let paths = Paths::settle(&mut project, (name, basis), &folder, args)?;
+    let stack = compose::convert(&project, name, basis, true);
+    let stack = stack.inspect_err(|_| project.warnings().iter().for_each(warn))?;
+    let taken = project.taken(&stack)?;
+    stack.services.iter().for_each(|service| mask.spare(service.image()));
+    masking::install((!args.wait.show_values).then_some(mask));
     let named: Vec<_> = files.iter().chain(&flags.env_file).map(|path| real(path)).collect();
     let mut foreign_files: BTreeSet<_> =
         reader.known.borrow().keys().map(|path| real(path)).collect();
     foreign_files.retain(|path| !path.starts_with(&folder) && !named.contains(path));
     let file = project.to_yaml_without_secrets();
     let private_files = project.private_files();
-    Ok(Loaded { stack, file, folder, foreign_files, private_files, paths })
+    Ok((
+        Loaded { stack, file, folder, foreign_files, private_files, paths, variables: None },
+        taken,
+    ))
+}
+
+/// As [`choose_files`], but a stored `COMPOSE_FILE` counts too.
+fn files_to_deploy(input: &Input<'_>, supply: Supply<'_>) -> Result<Vec<PathBuf>> {
+    const NAME: &str = "COMPOSE_FILE";
+    if !input.files.is_empty() {
+        return Ok(input.files.to_vec());
+    }
+    let local = compose::variables(input)?;
+    let is_given =
+        (if supply.prefers_stored { &input.variables } else { &local }).contains_key(NAME);
+    let mut stored = supply.stored.variables.iter().filter(|_| !is_given);
+    let stored = stored.find(|variable| variable.key.file.is_empty() && variable.key.name == NAME);
+    let Some(list) = stored.and_then(|it| it.value.as_deref()).filter(|list| !list.is_empty())
+    else {
+        return discovery::files(&input.dir, &local);
+    };
+    if compose::may_leave_project(list) {
+        return Err(CliError::Refused(format!(
+            "the stored variable {NAME} leads out of this folder: name the files with --compose-file"
+        )));
+    }
+    eprintln!("The stored variable {NAME} chooses the files: {list}");
+    Ok(list.split(':').map(PathBuf::from).collect())
 }
 
 /// What the cluster says about the stack, which need not exist.
@@ -77,7 +150,7 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
     let mut input = input(&args.files, &read)?;
     let files = choose_files(&mut input)?;
     let mut input = Input { files: &files, interpolate: !args.skip_interpolation, ..input };
-    let (project, _) = load_named(&mut input, None)?;
+    let project = load_named(&mut input)?;
     let converted = (!args.skip_interpolation)
         .then(|| compose::convert(&project, UNNAMED, &StackBasis::of_new_stack(), false));
     project.warnings().iter().for_each(warn);
@@ -135,18 +208,11 @@ fn choose_files(input: &mut Input<'_>) -> Result<Vec<PathBuf>> {
     discovery::files(&input.dir, &input.variables)
 }
 
-/// The project and its name. The files may use that name as a variable, so they are loaded again
-/// once it is known.
-fn load_named<'a>(input: &mut Input<'a>, name: Option<String>) -> Result<(Project<'a>, String)> {
-    let name = match name {
-        Some(name) => {
-            check_name(&name)?;
-            name
-        }
-        None => compose::load(input)?.name(),
-    };
-    input.variables.entry(PROJECT_NAME.to_owned()).or_insert_with(|| name.clone());
-    Ok((compose::load(input)?, name))
+/// The files may use the project's name as a variable, so they are loaded again once it is known.
+fn load_named<'a>(input: &mut Input<'a>) -> Result<Project<'a>> {
+    let name = compose::load(input)?.name();
+    input.variables.entry(PROJECT_NAME.to_owned()).or_insert(name);
+    Ok(compose::load(input)?)
 }
 
 /// The real path of the folder of the first file.

@@ -28,6 +28,7 @@ mod rights;
 mod sources;
 mod summary;
 mod updates;
+mod variables;
 mod versions;
 mod watch;
 mod writers;
@@ -81,7 +82,9 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
         StackCommand::BuildLog { stack, version } => {
             versions::build_log(client, &stack, version).await
         }
-        StackCommand::Diff { stack, from, to } => versions::diff(client, &stack, from, to).await,
+        StackCommand::Diff { show_values, stack, from, to } => {
+            versions::diff(client, &stack, from, to, show_values).await
+        }
         StackCommand::Rollback(RollbackArgs { to, restore_secrets, include, wait, stack }) => {
             versions::roll_back(client, &stack, to, restore_secrets, include, &wait).await
         }

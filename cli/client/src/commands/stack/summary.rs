@@ -66,6 +66,8 @@ pub(super) async fn show(
     let expiry = expiry.map(|at| format!("This preview and its data will be removed at {at}"));
     let lines =
         stopped.chain(addresses).chain(expiry).map(|line| format!("  {}\n", escaped(&line)));
+    // The addresses are public, and scripts read them.
+    crate::masking::install(None);
     print(&format!("{heading}\n{}", lines.collect::<String>()))?;
     let conditions = health.map(|health| health.conditions).unwrap_or_default();
     outages(&conditions, &outcome.unchanged_services).iter().for_each(objects::warn);

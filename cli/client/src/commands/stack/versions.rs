@@ -1,11 +1,12 @@
 //! `stack history`, `stack build-log`, `stack diff`, `stack rollback` and `stack wait`.
 
-use super::{outcome, release, summary, watch};
+use super::{outcome, release, summary, variables, watch};
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
-use crate::commands::print;
+use crate::commands::{env, print};
 use crate::error::{CliError, Result};
 use crate::local_time;
+use crate::masking::{self, Mask};
 use crate::render::human;
 use crate::render::list::{self, ListStyle};
 use crate::wait::retry;
@@ -106,9 +107,14 @@ fn changes(stack: &str, old: &StackContent, new: &StackContent) -> String {
         count => format!("{count} services"),
     };
     let code = format!("new code in {services}");
+    let fillings = old.fillings.as_ref().zip(new.fillings.as_ref());
+    let changed = fillings.map(|(old, new)| variables::changed(old, new)).unwrap_or_default();
+    let values = format!("new value of {changed}");
+    let is_same_template = !old.template.is_empty() && old.template == new.template;
     let parts = [
         (!names.is_empty(), code.as_str()),
-        (old.file != new.file, "changed file"),
+        (old.file != new.file && !is_same_template, "changed file"),
+        (!changed.is_empty(), values.as_str()),
         (old.project_files != new.project_files, "changed project files"),
         (old.secrets != new.secrets, "changed secrets"),
         (old.configs != new.configs, "changed configs"),
@@ -151,6 +157,16 @@ fn as_text(content: StackContent) -> String {
     lines.map(|line| escaped(&line) + "\n").collect()
 }
 
+fn without_values(mut content: StackContent, mut mask: Mask) -> String {
+    if content.fillings.is_none() {
+        content.file = mask.file(&content.file);
+    } else if !content.template.is_empty() {
+        content.file = std::mem::take(&mut content.template);
+    }
+    content.images.values().for_each(|image| mask.spare(image));
+    mask.text(&as_text(content))
+}
+
 /// The number of a version, with its release if the version is among `versions`.
 fn title(versions: &[StackVersion], number: u64) -> String {
     let version = versions.iter().find(|version| version.version == number);
@@ -162,6 +178,7 @@ pub(super) async fn diff(
     stack: &str,
     from: Option<u64>,
     to: Option<u64>,
+    shows_values: bool,
 ) -> Result<()> {
     let versions = watch::status(client, stack).await?.versions;
     let mut numbers = versions.iter().map(|version| version.version);
@@ -180,8 +197,10 @@ pub(super) async fn diff(
         &changes
     };
     print(&format!("From version {from} to {to}: {changes}\n"))?;
-    let old = as_text(old);
-    let new = as_text(new);
+    let mask = env::mask(client, stack).await;
+    let [old, new] = [old, new].map(|content| {
+        if shows_values { as_text(content) } else { without_values(content, mask.clone()) }
+    });
     let diff = TextDiff::configure().timeout(DIFF_TIME_MAX).diff_lines(old.as_str(), new.as_str());
     let from = format!("{stack} {}", title(&versions, from));
     let to = format!("{stack} {}", title(&versions, to));
@@ -197,7 +216,9 @@ pub(super) async fn roll_back(
     flags: &WaitFlags,
 ) -> Result<()> {
     let request = RollbackRequest { to, restore_secrets, include, options: watch::options(flags)? };
-    let versions = watch::status(client, stack).await?.versions;
+    let (status, mask) = tokio::join!(watch::status(client, stack), env::mask(client, stack));
+    masking::install((!flags.show_values).then_some(mask));
+    let versions = status?.versions;
     let deployed = client.v1(&ROLL_BACK, &[stack]).body(&request).send().await?;
     if let Some(number) = deployed.restores {
         let verb = if flags.plan { "This would roll back" } else { "Rolling back" };
@@ -209,6 +230,7 @@ pub(super) async fn roll_back(
 }
 
 pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()> {
+    masking::install(Some(env::mask(client, stack).await));
     let status = retry(client, || watch::status(client, stack)).await?;
     let deployment_id = status.versions.last().cloned().unwrap_or_default().deployment_id;
     // What was done before this command began is no news, and must not read as if it happened

@@ -1,0 +1,118 @@
+//! `shoal env …`: the variables that the cluster stores for a stack.
+
+use crate::args::env::{EnvArgs, EnvCommand};
+use crate::client::Client;
+use crate::commands::print;
+use crate::error::{CliError, Result};
+use crate::masking::{self, Mask};
+use crate::render::list::{self, ListStyle};
+use crate::terminal;
+use serde::Serialize;
+use shoal_compose::LABEL_STACK;
+use shoal_model::error::escaped;
+use shoal_wire::docker::service::Service;
+use shoal_wire::v1::variables::{
+    EDIT_VARIABLES, StackVariables, VARIABLES, VariableEdit, VariableState,
+};
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal as _};
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Row<'a> {
+    file: &'a str,
+    name: &'a str,
+    value: String,
+    state: &'static str,
+}
+
+pub(super) async fn dispatch(client: &Client, EnvArgs { stack, command }: EnvArgs) -> Result<()> {
+    let edit = match command {
+        EnvCommand::Ls { show_values, format } => {
+            return ls(client, &stack, show_values, format.as_deref()).await;
+        }
+        EnvCommand::Set { file, variables } => {
+            if variables.len() > 1 && variables.iter().any(|text| !text.contains('=')) {
+                return Err(CliError::Usage("expected NAME=VALUE, or one NAME alone".to_owned()));
+            }
+            let set = variables.iter().map(|text| assignment(text)).collect::<Result<_>>()?;
+            VariableEdit { set, file, remove: Vec::new() }
+        }
+        EnvCommand::Rm { file, names } => {
+            VariableEdit { remove: names, file, ..Default::default() }
+        }
+    };
+    let answer = client.v1(&EDIT_VARIABLES, &[stack.as_str()]).body(&edit).send().await?;
+    answer.notes.iter().for_each(|note| eprintln!("Note: {note}"));
+    let verb = if edit.set.is_empty() { "Removed" } else { "Stored" };
+    let names: Vec<_> = edit.set.into_keys().chain(edit.remove).collect();
+    print(&format!(
+        "{verb} {} for stack {stack}. That takes effect with the next `shoal deploy`.\n",
+        names.join(", ")
+    ))
+}
+
+/// What the cluster has for a stack, which need not exist.
+pub(super) async fn stored(client: &Client, stack: &str) -> Result<StackVariables> {
+    match client.v1(&VARIABLES, &[stack]).send().await {
+        // A daemon before 0.3.0 lacks the route.
+        Err(error) if error.is_not_found() => Ok(StackVariables::default()),
+        answer => answer,
+    }
+}
+
+/// The mask for a stack. A viewer is refused its variables, and gets no text that has them either.
+pub(super) async fn mask(client: &Client, stack: &str) -> Mask {
+    Mask::new(stack, &stored(client, stack).await.unwrap_or_default(), &[])
+}
+
+/// Hides the values of the stack that a service belongs to in all further output.
+pub(super) async fn hide_values_of_service(client: &Client, service: &str) {
+    let service = client.get(&["services", service]).json::<Service>().await;
+    if let Some(stack) = service.ok().and_then(|mut it| it.spec.labels.remove(LABEL_STACK)) {
+        masking::install(Some(mask(client, &stack).await));
+    }
+}
+
+fn assignment(text: &str) -> Result<(String, String)> {
+    if let Some((name, value)) = text.split_once('=') {
+        return Ok((name.to_owned(), value.to_owned()));
+    }
+    let value = if io::stdin().is_terminal() {
+        terminal::read_secret(&format!("Value of {text}: "))?
+    } else {
+        io::read_to_string(io::stdin()).map_err(CliError::io("read from standard input"))?
+    };
+    match value.trim_end_matches(['\n', '\r']) {
+        "" => Err(CliError::Usage(format!("no value was given: `{text}=` stores an empty one"))),
+        value => Ok((text.to_owned(), value.to_owned())),
+    }
+}
+
+async fn ls(client: &Client, stack: &str, shows_values: bool, format: Option<&str>) -> Result<()> {
+    let stored = stored(client, stack).await?;
+    if !stored.available {
+        return Err(CliError::refused("the cluster stores variables once all nodes are upgraded"));
+    }
+    let rows = stored.variables.iter().map(|variable| Row {
+        file: variable.key.shown_file(),
+        name: &variable.key.name,
+        value: match &variable.value {
+            None => "(secret)".to_owned(),
+            Some(_) if !shows_values => "(hidden)".to_owned(),
+            Some(value) if format.is_none() => escaped(value),
+            Some(value) => value.clone(),
+        },
+        state: match variable.state {
+            VariableState::Deployed => "deployed",
+            VariableState::Pending => "takes effect with the next deployment",
+            VariableState::Unused => "unused",
+        },
+    });
+    // `.env` may be an `env_file` too, and then has each variable twice.
+    let mut rows = Vec::from_iter(rows.collect::<BTreeSet<_>>());
+    rows.dedup_by(|a, b| (a.file, a.name, &a.value) == (b.file, b.name, &b.value));
+    let rows = list::rows(rows.into_iter().filter_map(|row| serde_json::to_value(row).ok()));
+    let columns = [("NAME", "Name"), ("VALUE", "Value"), ("FILE", "File"), ("STATE", "State")];
+    print(&list::render(&rows, &columns, &[], &ListStyle { format, quiet: None })?)
+}

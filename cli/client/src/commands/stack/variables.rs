@@ -1,0 +1,120 @@
+//! What a deployment asks and says about the stack's variables. It only ever names them.
+
+use super::objects::warn;
+use crate::args::stack::VariableChoice;
+use crate::client::Client;
+use crate::error::{CliError, Result};
+use shoal_compose::{Stack, Taken};
+use shoal_wire::v1::variables::{COMPARE_SECRETS, Filling, SecretFingerprints, StackVariables};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _};
+
+const WAYS_OUT: &str = "`--variables stored` deploys with what the cluster has, and \
+    `--variables local` replaces that with these files";
+
+/// Finds out whose values count. The user is asked if a local file differs from the cluster.
+pub(super) async fn choose(
+    client: &Client,
+    stack: &str,
+    stored: &StackVariables,
+    taken: &Taken,
+    is_plan: bool,
+) -> Result<VariableChoice> {
+    let lines = differences(client, stack, stored, taken).await?.join("\n");
+    if lines.is_empty() {
+        return Ok(VariableChoice::Local);
+    }
+    if is_plan {
+        warn(format!("{lines}\nThis plan takes the local files. {WAYS_OUT}"));
+        return Ok(VariableChoice::Local);
+    }
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Err(CliError::Refused(format!("{lines}\nNothing was changed. {WAYS_OUT}")));
+    }
+    eprint!(
+        "{lines}\nDeploy with the [s]tored values, or replace them with the [l]ocal ones? [s/l] "
+    );
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(CliError::io("read from standard input"))?;
+    match answer.trim().to_ascii_lowercase().as_str() {
+        "s" | "stored" => Ok(VariableChoice::Stored),
+        "l" | "local" => Ok(VariableChoice::Local),
+        _ => Err(CliError::Refused(format!("nothing was changed: {WAYS_OUT}"))),
+    }
+}
+
+/// One line for each local file that differs.
+async fn differences(
+    client: &Client,
+    stack: &str,
+    stored: &StackVariables,
+    taken: &Taken,
+) -> Result<Vec<String>> {
+    let mut all = taken.differences.clone();
+    let known = taken.local_secrets.iter().filter(|secret| stored.secrets.contains(&secret.name));
+    let secrets = known.map(|secret| (secret.name.clone(), secret.fingerprint.clone())).collect();
+    let request = SecretFingerprints { secrets };
+    if !request.secrets.is_empty() {
+        let differing = client.v1(&COMPARE_SECRETS, &[stack]).body(&request).send().await?;
+        for secret in taken.local_secrets.iter().filter(|secret| differing.contains(&secret.name)) {
+            all.entry(secret.file.clone()).or_default().insert(format!("secret {}", secret.name));
+        }
+    }
+    let lines = all.iter().map(|(file, names)| {
+        format!("{file} differs from what the cluster has for stack {stack}: {}", listed(names))
+    });
+    Ok(lines.collect())
+}
+
+/// Says what the deployment takes from the cluster, and what it changes there.
+pub(super) fn notes(stack: &Stack, stored: &StackVariables, taken: &Taken) -> Vec<String> {
+    let request = &taken.request;
+    let changed = changed(stored.current.as_deref().unwrap_or_default(), &request.fillings);
+    let kept =
+        stack.secrets.iter().filter(|it| it.spec.as_ref().is_some_and(|it| it.data.is_none()));
+    let lists = [
+        ("Variables from the cluster", listed(&taken.from_cluster)),
+        ("Secrets whose data comes from the cluster", listed(kept.map(|secret| &secret.name))),
+        ("Variables that change", changed),
+        ("Variables to store", listed(request.values.iter().map(|variable| &variable.key.name))),
+        ("Stored variables to remove", listed(request.removed.iter().map(|key| &key.name))),
+    ];
+    let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
+    let mut notes: Vec<_> = lists.map(|(what, names)| format!("{what}: {names}")).collect();
+    let is_first = (stored.variables.is_empty() && !request.values.is_empty())
+        || taken.local_secrets.iter().any(|secret| !stored.secrets.contains(&secret.name));
+    notes.extend(is_first.then(|| what_to_keep(stack)));
+    notes
+}
+
+/// The names of the variables that two versions have with different values.
+pub(super) fn changed(old: &[Filling], new: &[Filling]) -> String {
+    let [old, new] =
+        [old, new].map(|all| BTreeMap::from_iter(all.iter().flat_map(Filling::variables)));
+    let differing =
+        new.iter().filter(|(key, it)| old.get(**key).is_some_and(|old| old.text != it.text));
+    listed(differing.map(|(key, _)| &key.name))
+}
+
+fn what_to_keep(stack: &Stack) -> String {
+    let mut text =
+        "The cluster keeps these variables and secrets, so a fresh clone deploys without \
+        their files. Keep a copy outside of the cluster too, such as in a password manager: it \
+        never gives a secret back, and they are lost with it."
+            .to_owned();
+    let policies = stack.services.iter().flat_map(|service| service.spec.shoal.volumes.values());
+    let backups = listed(policies.filter_map(|policy| policy.backup.as_ref()?.secret.as_ref()));
+    if !backups.is_empty() {
+        text += &format!(" Without the data of {backups}, no backup can be read.");
+    }
+    let builds = stack.services.iter().filter_map(|service| service.build.as_ref());
+    let of_builds = listed(builds.flat_map(|build| &build.secrets).map(|(id, _)| id));
+    if !of_builds.is_empty() {
+        text += &format!(" Each computer that deploys needs the secrets of builds: {of_builds}.");
+    }
+    text
+}
+
+fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    Vec::from_iter(names.into_iter().map(String::as_str).collect::<BTreeSet<_>>()).join(", ")
+}

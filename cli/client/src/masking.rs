@@ -1,0 +1,240 @@
+//! Keeps the values of a stack's variables out of what a command prints, which often ends up in
+//! the log of a CI job. `${NAME}` stands in the place of each.
+//!
+//! This protects against accidents, and not against the user, who may ask for the values. A task's
+//! log, a build or an error may quote one, so a mask is installed for all output of the process.
+
+use parking_lot::Mutex;
+use serde_json::Value;
+use shoal_wire::v1::plan::Change;
+use shoal_wire::v1::variables::{Filling, StackVariables, TextPiece};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A value of this length is hidden in any text. A shorter one may be an ordinary word or number.
+const DISTINCT_BYTES_MIN: usize = 8;
+/// The same for a value that mixes letters with other characters.
+const MIXED_BYTES_MIN: usize = 5;
+/// Stands for a value of which it is not known how variables have made it.
+const HIDDEN: &str = "(hidden)";
+
+static INSTALLED: Mutex<Option<Mask>> = Mutex::new(None);
+
+/// The names of variables by their values, the longest value first.
+type Names = BTreeMap<(Reverse<usize>, String), String>;
+
+/// Knows the values of one stack's variables, and where they were filled in.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Mask {
+    stack: String,
+    values: Names,
+    /// Those that were filled in outside of the environment.
+    in_settings: Names,
+    /// How each text is shown, by its key in the file and by the text.
+    templates: BTreeMap<String, BTreeMap<String, String>>,
+    /// Whether it is known which texts of the current version came from variables.
+    is_recorded: bool,
+}
+
+/// Sets the mask for all further output.
+pub(crate) fn install(mask: Option<Mask>) {
+    *INSTALLED.lock() = mask;
+}
+
+/// The text as the installed mask shows it.
+pub(crate) fn text(text: &str) -> String {
+    INSTALLED.lock().as_ref().map_or_else(|| text.to_owned(), |mask| mask.text(text))
+}
+
+/// The change as the installed mask shows it.
+pub(crate) fn change(change: &Change) -> Change {
+    INSTALLED.lock().as_ref().map_or_else(|| change.clone(), |mask| mask.change(change))
+}
+
+impl Mask {
+    /// `new` are the fillings of a version that the cluster does not have yet.
+    pub(crate) fn new(stack: &str, stored: &StackVariables, new: &[Filling]) -> Self {
+        let is_recorded = stored.current.is_some();
+        let mut mask = Self { stack: stack.to_owned(), is_recorded, ..Self::default() };
+        let all = stored.earlier.iter().chain(stored.current.iter().flatten()).chain(new);
+        // Every viewer sees the images, and a plan has to say which one comes.
+        let (images, others): (Vec<_>, Vec<_>) = all.partition(|filling| filling.path == ["image"]);
+        others.into_iter().for_each(|filling| mask.add(filling));
+        for variable in &stored.variables {
+            add_value(
+                &mut mask.values,
+                variable.value.as_deref().unwrap_or(""),
+                &variable.key.name,
+            );
+        }
+        images.into_iter().for_each(|filling| mask.spare(&filling.text()));
+        mask
+    }
+
+    /// Leaves the values that are part of a public name in free texts, which would otherwise show
+    /// what they are.
+    pub(crate) fn spare(&mut self, name: &str) {
+        self.values.retain(|(_, value), _| !name.contains(value.as_str()));
+    }
+
+    fn add(&mut self, filling: &Filling) {
+        let shown = |piece: &TextPiece| match &piece.variable {
+            Some(key) => format!("${{{}}}", key.name),
+            None => piece.text.clone(),
+        };
+        let key = filling.path.last().cloned().unwrap_or_default();
+        let template = filling.pieces.iter().map(shown).collect();
+        self.templates.entry(key).or_default().insert(filling.text(), template);
+        for (key, piece) in filling.variables() {
+            add_value(&mut self.values, &piece.text, &key.name);
+            if filling.path.first().is_some_and(|section| section != "environment") {
+                add_value(&mut self.in_settings, &piece.text, &key.name);
+            }
+        }
+    }
+
+    /// Hides the values that can be told from the words around them.
+    pub(crate) fn text(&self, text: &str) -> String {
+        self.replace(text, &self.values, |before, value, after| {
+            is_distinct(value) || (before.ends_with('`') && after.starts_with('`'))
+        })
+    }
+
+    /// Hides the values in a resolved file that has no template, by the keys that have variables
+    /// in other versions.
+    pub(crate) fn file(&self, text: &str) -> String {
+        let line = |line: &str| match line.split_once([':', '=']) {
+            Some((key, value))
+                if !value.is_empty()
+                    && self.templates.contains_key(key.trim_matches([' ', '-', '"', '\''])) =>
+            {
+                format!("{key}: {HIDDEN}\n")
+            }
+            _ => format!("{line}\n"),
+        };
+        text.lines().map(line).collect()
+    }
+
+    pub(crate) fn change(&self, change: &Change) -> Change {
+        let Change { field, old, new } = change;
+        if field.ends_with(".Image") || field.ends_with(".stack.image") {
+            return change.clone();
+        }
+        let variable = field.split_once(".Env.").map(|(_, name)| name);
+        let templates = variable.and_then(|name| self.templates.get(name));
+        let [mut shown_old, shown_new] = [old, new].map(|value| match (variable, value.as_str()) {
+            (Some(_), Some(text)) => {
+                let template = templates.and_then(|all| all.get(text)).cloned();
+                Value::from(template.unwrap_or_else(|| self.text(text)))
+            }
+            _ => self.setting(value),
+        });
+        // The old value may be from before anything was recorded, or from `svc update`.
+        let may_be_filled =
+            shown_new != *new || templates.is_some() || (variable.is_some() && !self.is_recorded);
+        if may_be_filled && !old.is_null() && (shown_old == *old || !self.is_recorded) {
+            shown_old = HIDDEN.into();
+        }
+        Change { field: self.text(field), old: shown_old, new: shown_new }
+    }
+
+    /// Hides short values too, where they are whole words.
+    fn setting(&self, value: &Value) -> Value {
+        match value {
+            Value::String(text) => {
+                let is_word = |before: &str, _: &str, after: &str| {
+                    !before.ends_with(char::is_alphanumeric)
+                        && !after.starts_with(char::is_alphanumeric)
+                };
+                self.replace(&self.text(text), &self.in_settings, is_word).into()
+            }
+            Value::Array(items) => Value::Array(items.iter().map(|it| self.setting(it)).collect()),
+            Value::Object(fields) => Value::Object(
+                fields.iter().map(|(key, it)| (key.clone(), self.setting(it))).collect(),
+            ),
+            Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
+        }
+    }
+
+    /// `hides` gets the text before a value, the value, and the text after it.
+    fn replace(&self, text: &str, names: &Names, hides: fn(&str, &str, &str) -> bool) -> String {
+        let found: Vec<_> =
+            names.iter().filter(|((_, it), _)| text.contains(it.as_str())).collect();
+        let own = format!("{}_", self.stack);
+        let mut out = String::new();
+        let mut rest = text;
+        while let Some(letter) = rest.chars().next() {
+            // The names of the stack and its objects stay, because users copy them into commands.
+            let is_name = out.ends_with(&own) || out.ends_with("${");
+            let hit = found.iter().filter(|_| !is_name).find_map(|((_, value), name)| {
+                let after = rest.strip_prefix(value.as_str())?;
+                (!own.contains(value.as_str()) && hides(&out, value, after))
+                    .then_some((name, after))
+            });
+            if let Some((name, after)) = hit {
+                out.extend(["${", name.as_str(), "}"]);
+                rest = after;
+            } else {
+                out.push(letter);
+                rest = &rest[letter.len_utf8()..];
+            }
+        }
+        out
+    }
+}
+
+/// Adds the forms in which a message may have the value: whole, escaped, or line by line.
+fn add_value(names: &mut Names, value: &str, name: &str) {
+    let mut forms = BTreeSet::from([value.to_owned(), value.escape_debug().to_string()]);
+    forms.extend(value.lines().map(str::trim).filter(|it| is_distinct(it)).map(str::to_owned));
+    for form in forms.into_iter().filter(|form| !form.trim().is_empty()) {
+        names.entry((Reverse(form.len()), form)).or_insert_with(|| name.to_owned());
+    }
+}
+
+fn is_distinct(value: &str) -> bool {
+    let is_mixed = value.contains(char::is_alphabetic) && !value.chars().all(char::is_alphabetic);
+    value.len() >= if is_mixed { MIXED_BYTES_MIN } else { DISTINCT_BYTES_MIN }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+    use shoal_wire::v1::variables::VariableKey;
+
+    #[test]
+    fn a_text_loses_its_values_and_keeps_its_names_and_numbers() {
+        for (value, text, expected) in [
+            ("hunter2", "login with xhunter2 failed", "login with x${A} failed"),
+            ("1", "`1`: 1 of 1 tasks", "`${A}`: 1 of 1 tasks"),
+            ("postgres", "shoal logs shop_postgres", "shoal logs shop_postgres"),
+            ("first line\nsecond line", "| second line", "| ${A}"),
+        ] {
+            assert_eq!(mask("environment.X", value).text(text), expected);
+        }
+    }
+
+    #[test]
+    fn a_change_shows_neither_a_short_value_nor_an_unknown_old_one() {
+        for (path, field, old, new, expected) in [
+            ("environment.X", "C.Env.X", json!("live"), json!("pw"), json!("${A}")),
+            ("environment.X", "C.Env.Y", json!("live"), json!(""), json!("")),
+            ("command", "C.Args", json!(["p=live"]), json!(["p=pw"]), json!(["p=${A}"])),
+        ] {
+            let shown = mask(path, "pw").change(&Change { field: field.into(), old, new });
+            assert_eq!((shown.old, shown.new), (json!(HIDDEN), expected));
+        }
+    }
+
+    fn mask(path: &str, value: &str) -> Mask {
+        let variable = Some(VariableKey { file: String::new(), name: "A".into() });
+        let pieces = vec![TextPiece { text: value.into(), variable, ..TextPiece::default() }];
+        let path = path.split('.').map(str::to_owned).collect();
+        Mask::new(
+            "shop",
+            &StackVariables::default(),
+            &[Filling { path, pieces, ..Filling::default() }],
+        )
+    }
+}
