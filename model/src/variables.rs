@@ -35,7 +35,7 @@ pub struct StackVariables {
     /// The env files that are stored, even those without a variable.
     pub files: BTreeSet<String>,
     /// How variables make up the data of secrets, by the secrets' names. No answer has these.
-    pub secrets: BTreeMap<String, Vec<TextPiece>>,
+    pub secrets: BTreeMap<String, Vec<SecretPiece>>,
     /// The secrets of which a variable was set since they were last deployed.
     pub due_secrets: BTreeSet<String>,
 }
@@ -61,6 +61,17 @@ pub struct TextPiece {
     pub is_stored: bool,
 }
 
+/// A part of a secret's data: the place of one variable, or the text between two of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretPiece {
+    pub text: Redacted<String>,
+    pub variable: Option<VariableKey>,
+    /// How many of the next pieces are the variable's default, which a value replaces.
+    pub default_pieces: u32,
+    /// The file uses the variable outside of its secrets too.
+    pub is_shared: bool,
+}
+
 /// What a deployment changes in the [`StackVariables`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakenVariables {
@@ -69,7 +80,7 @@ pub struct TakenVariables {
     pub values: Vec<(VariableKey, Option<Redacted<String>>)>,
     pub removed: Vec<VariableKey>,
     pub files: Vec<String>,
-    pub secrets: BTreeMap<String, Vec<TextPiece>>,
+    pub secrets: BTreeMap<String, Vec<SecretPiece>>,
     /// The names of the variables that were left blank.
     pub blank: Vec<String>,
 }
@@ -115,7 +126,7 @@ pub enum VariableState {
 impl Filling {
     /// The whole text.
     pub fn text(&self) -> String {
-        joined(&self.pieces)
+        self.pieces.iter().map(|piece| piece.text.0.as_str()).collect()
     }
 
     /// The pieces that are values of variables.
@@ -124,8 +135,8 @@ impl Filling {
     }
 }
 
-/// The text that the pieces make up.
-pub fn joined(pieces: &[TextPiece]) -> String {
+/// The data that the pieces make up.
+pub fn joined(pieces: &[SecretPiece]) -> String {
     pieces.iter().map(|piece| piece.text.0.as_str()).collect()
 }
 

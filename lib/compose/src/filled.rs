@@ -1,6 +1,6 @@
 //! A text that remembers which variables went into it, and where each of them came from.
 
-use shoal_wire::v1::variables::VariableKey;
+use shoal_wire::v1::variables::{SecretPiece, VariableKey};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
@@ -15,6 +15,8 @@ pub(crate) struct Filled {
     pub(crate) text: String,
     /// The parts of the text that are values, in their order.
     pub(crate) spans: Vec<(Range<usize>, Rc<Variable>)>,
+    /// The parts that stand for a variable without a value, each before those inside of it.
+    pub(crate) defaults: Vec<(Range<usize>, VariableKey)>,
     /// The variables whose values the text has, also by way of other variables.
     pub(crate) shown: Vec<Rc<Variable>>,
     /// Those of which only counted whether they have a value, as in `${NAME:+other}`.
@@ -62,6 +64,7 @@ impl Filled {
         let keeps_spans = origin == Origin::Git && !self.spans.is_empty();
         if !is_of_command && !keeps_spans && origin != Origin::Unset {
             self.spans = vec![(0..self.text.len(), variable.clone())];
+            self.defaults.clear();
         }
         self.shown.push(variable);
         self
@@ -71,9 +74,48 @@ impl Filled {
         let start = self.text.len();
         let moved = other.spans.into_iter().map(|(at, it)| (start + at.start..start + at.end, it));
         self.spans.extend(moved);
+        let moved =
+            other.defaults.into_iter().map(|(at, it)| (start + at.start..start + at.end, it));
+        self.defaults.extend(moved);
         self.text.push_str(&other.text);
         self.shown.extend(other.shown);
         self.tested.extend(other.tested);
+    }
+
+    /// Notes that the text stands for a variable without a value.
+    pub(crate) fn in_place_of(mut self, name: &str) -> Self {
+        let key = VariableKey { file: String::new(), name: name.to_owned() };
+        self.defaults.insert(0, (0..self.text.len(), key));
+        self
+    }
+
+    /// The text in the form in which the cluster can give each of its variables a new value.
+    pub(crate) fn secret_pieces(&self) -> Vec<SecretPiece> {
+        // Each mark has the text that it takes up, its variable, and the end of its default.
+        let mut marks: Vec<(Range<usize>, Option<&VariableKey>, usize)> = Vec::new();
+        for (at, key) in &self.defaults {
+            marks.extend([(at.start..at.start, Some(key), at.end), (at.end..at.end, None, 0)]);
+        }
+        marks.extend(self.spans.iter().map(|(at, variable)| (at.clone(), Some(&variable.key), 0)));
+        marks.push((self.text.len()..self.text.len(), None, 0));
+        marks.sort_by_key(|(at, ..)| (at.start, at.end));
+        let mut parts: Vec<(Range<usize>, Option<&VariableKey>, usize)> = Vec::new();
+        let mut start = 0;
+        for (at, key, end) in marks {
+            parts.extend([(start..at.start, None, 0), (at.clone(), key, end)]);
+            start = at.end;
+        }
+        parts.retain(|(at, key, _)| key.is_some() || at.start < at.end);
+        let pieces = parts.iter().enumerate().map(|(index, (at, key, end))| {
+            let inside = parts[index + 1..].iter().take_while(|(next, ..)| next.start < *end);
+            SecretPiece {
+                text: self.text[at.clone()].to_owned(),
+                variable: key.cloned(),
+                default_pieces: u32::try_from(inside.count()).unwrap_or(u32::MAX),
+                shared: false,
+            }
+        });
+        pieces.collect()
     }
 
     /// Notes that the text was chosen by whether `other` has a value.
@@ -93,7 +135,7 @@ impl Filled {
 
     /// About how much memory a copy takes.
     pub(crate) fn bytes(&self) -> usize {
-        let uses = self.spans.len() + self.shown.len() + self.tested.len();
+        let uses = self.spans.len() + self.defaults.len() + self.shown.len() + self.tested.len();
         self.text.len() + uses * size_of::<Variable>()
     }
 }

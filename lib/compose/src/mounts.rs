@@ -20,6 +20,7 @@ use shoal_wire::docker::secret::SecretSpec;
 use shoal_wire::docker::task_spec::{FileReference, FileTarget};
 use shoal_wire::docker::value::Driver;
 use shoal_wire::docker::volume_policy::VolumePolicy;
+use shoal_wire::v1::variables::VariableState;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -281,7 +282,10 @@ impl<'a> Declared<'a> {
         let is_given = is_new(Origin::Local) || is_new(Origin::Environment);
         let lacks =
             text.has(Origin::Hidden) || is_emptied || (text.has(Origin::Unset) && !is_given);
-        if lacks && is_given {
+        let mut unused =
+            supply.stored.variables.iter().filter(|it| it.state == VariableState::Unused);
+        let has_news = is_given || unused.any(|new| text.shown.iter().any(|it| it.key == new.key));
+        if lacks && has_news {
             self.node.warn("some of its variables have no value here, so it keeps all of its data");
         }
         lacks || (supply.prefers_stored && is_new(Origin::Local))

@@ -70,8 +70,8 @@ impl Project<'_> {
     }
 
     fn survey<'s>(&'s self, stack: &'s str) -> Survey<'s> {
-        let (taken, uses, placeholders) = Default::default();
-        let mut survey = Survey { ledger: &self.ledger, stack, taken, uses, placeholders };
+        let (taken, uses, shared, placeholders) = Default::default();
+        let mut survey = Survey { ledger: &self.ledger, stack, taken, uses, shared, placeholders };
         let (mut tree, secrets) = self.resolved();
         survey.walk(&mut tree, &mut Vec::new());
         if !survey.taken.request.fillings.is_empty() {
@@ -96,6 +96,8 @@ struct Survey<'a> {
     stack: &'a str,
     taken: Taken,
     uses: BTreeMap<VariableKey, (Rc<Variable>, Usage)>,
+    /// The variables that the stored file would show if they had a value.
+    shared: BTreeSet<VariableKey>,
     placeholders: BTreeMap<String, Rc<Variable>>,
 }
 
@@ -145,6 +147,7 @@ impl Survey<'_> {
         filled.shown.iter().for_each(|variable| self.check(node, variable));
         self.note(&filled.shown, Usage::Shown);
         self.note(&filled.tested, Usage::Tested);
+        self.shared.extend(filled.defaults.iter().map(|(_, key)| key.clone()));
         let pieces = self.pieces(filled, start);
         let (service, path) = match path {
             [top, key, rest @ ..] if top == "services" => {
@@ -242,12 +245,18 @@ impl Survey<'_> {
             let local =
                 filled.shown.iter().find(|it| it.origin == Origin::Local && !self.agrees(it));
             file = local.map(|variable| self.file_of(&variable.key));
-            let mut pieces = self.pieces(filled, 0);
+            let mut pieces = filled.secret_pieces();
+            for piece in &mut pieces {
+                piece.shared = piece.variable.as_ref().is_some_and(|key| {
+                    self.shared.contains(key)
+                        || self.uses.get(key).is_some_and(|it| it.1 == Usage::Shown)
+                });
+            }
             // A new value replaces all of this data, so the cluster needs no second copy of it.
             if let [whole] = pieces.as_mut_slice() {
                 whole.text.clear();
             }
-            if !filled.spans.is_empty() {
+            if pieces.iter().any(|piece| piece.variable.is_some()) {
                 self.taken.request.secrets.insert(secret.name.clone(), pieces);
             }
         }

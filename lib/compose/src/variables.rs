@@ -122,15 +122,20 @@ impl<'a> Interpolation<'a> {
         let mut value = lookup(name);
         if rest.is_empty() && !name.is_empty() {
             self.unset.extend(value.is_none().then(|| name.to_owned()));
-            return Ok(value.unwrap_or_else(|| Filled::named(name, "", Origin::Unset)));
+            return Ok(
+                value.unwrap_or_else(|| Filled::named(name, "", Origin::Unset).in_place_of(name))
+            );
         }
         let empty = value
             .take_if(|it| rest.starts_with(':') && it.text.is_empty() && !it.has(Origin::Hidden));
         let operation = rest.strip_prefix(':').unwrap_or(rest).split_at_checked(1);
         match (operation.filter(|_| !name.is_empty()), value) {
             (Some(("-" | "?", _)), Some(value)) => Ok(value),
-            (Some(("-", word)), value @ None) | (Some(("+", word)), value @ Some(_)) => {
-                Ok(self.text(word, lookup, depth + 1)?.after_testing(value.or(empty)))
+            (Some(("-", word)), None) => {
+                Ok(self.text(word, lookup, depth + 1)?.after_testing(empty).in_place_of(name))
+            }
+            (Some(("+", word)), value @ Some(_)) => {
+                Ok(self.text(word, lookup, depth + 1)?.after_testing(value))
             }
             (Some(("+", _)), None) => Ok(Filled::default().after_testing(empty)),
             (Some(("?", word)), None) => {

@@ -92,6 +92,20 @@ fn a_stored_variable_opens_no_secret_and_nothing_of_this_computer() {
     }
 }
 
+#[test]
+fn a_secret_keeps_the_places_of_its_variables_without_a_value() {
+    let file = "secrets: {url: {content: '${URL:-pg://${PW}@db};${MORE}'}}";
+    let (_, taken) = deploy(file, &LAPTOP, &[], &StackVariables::default()).unwrap();
+    let pieces = taken.request.secrets["s_url"].iter().map(|piece| {
+        (
+            piece.variable.as_ref().map_or(&piece.text, |key| &key.name).as_str(),
+            piece.default_pieces,
+        )
+    });
+    let expected = [("URL", 3), ("pg://", 0), ("PW", 0), ("@db", 0), (";", 0), ("MORE", 0)];
+    assert_eq!(Vec::from_iter(pieces), expected);
+}
+
 /// The stack, and what the cluster answers afterwards.
 fn first_deployment(environment: &[(&str, &str)]) -> (Stack, StackVariables) {
     let mut cluster = StackVariables { available: true, ..Default::default() };

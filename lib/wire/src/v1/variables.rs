@@ -81,6 +81,16 @@ objects! {
         stored: bool,
     }
 
+    /// A part of a secret's data: the place of one variable, or the text between two of them.
+    pub struct SecretPiece {
+        text: String,
+        variable: Option<VariableKey>,
+        /// How many of the next pieces are the variable's default, which a value replaces.
+        default_pieces: u32,
+        /// The file uses the variable outside of its secrets too.
+        shared: bool,
+    }
+
     /// The variables that a version has taken.
     pub struct TakenVariables {
         /// The `Revision` with which the files were read. Any other refuses the version.
@@ -91,7 +101,7 @@ objects! {
         /// The env files whose variables are all stored.
         files: Vec<String>,
         /// How variables make up the data of secrets, by the secrets' names. It is never returned.
-        secrets: BTreeMap<String, Vec<TextPiece>>,
+        secrets: BTreeMap<String, Vec<SecretPiece>>,
         /// The names of the variables that were left blank.
         blank: Vec<String>,
         fillings: Vec<Filling>,

@@ -122,19 +122,28 @@ impl Editor<'_> {
             record::check_size(stack, self.written_bytes).map(|()| value.clone())
         };
         let mut is_in_secret = false;
+        let mut is_shared = self.in_services.contains(&key);
         for (name, pieces) in secrets {
             if value.0.is_empty() && pieces.iter().all(|it| it.variable.as_ref() == Some(&key)) {
                 let text = format!("{key} is the data of secret `{name}`, which can't be empty");
                 return Err(Failure::invalid(text));
             }
-            for piece in pieces.iter_mut().filter(|piece| piece.variable.as_ref() == Some(&key)) {
-                piece.text = copy()?;
-                // This holds for an equal value too, so that no answer confirms a guess.
-                due_secrets.insert(name.clone());
-                is_in_secret = true;
+            let mut replaced = 0;
+            for piece in pieces {
+                if replaced > 0 {
+                    (piece.text.0, piece.variable) = (String::new(), None);
+                    replaced -= 1;
+                } else if piece.variable.as_ref() == Some(&key) {
+                    piece.text = copy()?;
+                    replaced = if value.0.is_empty() { 0 } else { piece.default_pieces };
+                    // This holds for an equal value too, so that no answer confirms a guess.
+                    due_secrets.insert(name.clone());
+                    is_in_secret = true;
+                    is_shared |= piece.is_shared;
+                }
             }
         }
-        let is_hidden = is_in_secret && !self.in_services.contains(&key);
+        let is_hidden = is_in_secret && !is_shared && !value.0.is_empty();
         values.insert(key, if is_hidden { None } else { Some(copy()?) });
         Ok(())
     }
@@ -208,15 +217,17 @@ fn check(name: &str, value: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::variables::{TextPiece, joined};
+    use shoal_model::variables::{SecretPiece, joined};
 
     #[test]
     fn a_value_that_only_a_secret_uses_goes_only_into_that_secret() {
         let mut draft = record::empty("shop", 1);
-        draft.secrets.insert("s".into(), vec![piece("key=", None), piece("old", Some(key("")))]);
+        let unset = SecretPiece { default_pieces: 1, ..piece("", Some(key(""))) };
+        let pieces = vec![piece("key=", None), unset, piece("none", None), piece(";", None)];
+        draft.secrets.insert("s".into(), pieces);
         let draft = set(draft, None, "new").unwrap();
         assert_eq!(draft.values, [(key(""), None)].into());
-        assert_eq!(joined(&draft.secrets["s"]), "key=new");
+        assert_eq!(joined(&draft.secrets["s"]), "key=new;");
         assert!(draft.due_secrets.contains("s"));
     }
 
@@ -250,8 +261,8 @@ mod tests {
         VariableKey { file: file.into(), name: "A".into() }
     }
 
-    fn piece(text: &str, variable: Option<VariableKey>) -> TextPiece {
+    fn piece(text: &str, variable: Option<VariableKey>) -> SecretPiece {
         let text = Redacted(text.to_owned());
-        TextPiece { text, variable, placeholder: String::new(), is_stored: true }
+        SecretPiece { text, variable, default_pieces: 0, is_shared: false }
     }
 }

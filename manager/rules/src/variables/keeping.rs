@@ -193,7 +193,7 @@ fn with_other_value(filling: &Filling, mut text: &str) -> Option<Filling> {
         rest = rest.split_first_mut()?.1;
     }
     let (piece, after) = rest.split_first_mut().filter(|(piece, _)| piece.variable.is_some())?;
-    let after = shoal_model::variables::joined(after);
+    let after: String = after.iter().map(|piece| piece.text.0.as_str()).collect();
     piece.text = Redacted(text.strip_suffix(after.as_str())?.to_owned());
     Some(other)
 }

@@ -3,7 +3,7 @@
 use shoal_model::cluster::Redacted;
 use shoal_model::stack::{Content, Item};
 use shoal_model::variables::{
-    Filling, TakenVariables, TextPiece, VariableKey, VariableState, VariablesView,
+    Filling, SecretPiece, TakenVariables, TextPiece, VariableKey, VariableState, VariablesView,
 };
 use shoal_wire::v1::variables as wire;
 
@@ -18,7 +18,7 @@ pub(crate) fn read(taken: wire::TakenVariables) -> (TakenVariables, Vec<Item>) {
     let mut items = Item::of_text(&taken.template, Content::Template);
     items.extend(Item::of_fillings(fillings));
     let values = taken.values.into_iter().map(|it| (read_key(it.key), it.value.map(Redacted)));
-    let secrets = taken.secrets.into_iter().map(|(name, pieces)| (name, read_pieces(pieces)));
+    let secrets = taken.secrets.into_iter().map(|(name, pieces)| (name, read_secret(pieces)));
     let removed = taken.removed.into_iter().map(read_key).collect();
     let (values, secrets) = (values.collect(), secrets.collect());
     (TakenVariables { revision, values, removed, files, secrets, blank }, items)
@@ -61,6 +61,16 @@ fn read_pieces(pieces: Vec<wire::TextPiece>) -> Vec<TextPiece> {
         variable: piece.variable.map(read_key),
         placeholder: piece.placeholder,
         is_stored: piece.stored,
+    });
+    pieces.collect()
+}
+
+fn read_secret(pieces: Vec<wire::SecretPiece>) -> Vec<SecretPiece> {
+    let pieces = pieces.into_iter().map(|piece| SecretPiece {
+        text: Redacted(piece.text),
+        variable: piece.variable.map(read_key),
+        default_pieces: piece.default_pieces,
+        is_shared: piece.shared,
     });
     pieces.collect()
 }
