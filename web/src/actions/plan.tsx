@@ -1,5 +1,6 @@
 // What a change has done to a spec, or would do to the tasks.
 
+import { useState } from "preact/hooks";
 import type { V1 } from "../api/client";
 import { bytes, counted, duration, printable } from "../format";
 import { useLoad } from "../state/load";
@@ -31,14 +32,34 @@ function changeLines({ Field, Old, New }: V1["Change"]): string[] {
   return [...line("-", Old), ...line("+", New)];
 }
 
-export const Changes = ({ changes }: { changes: V1["Change"][] }) =>
-  changes.length > 0 && (
-    <div class="diff">
-      {changes.flatMap(changeLines).map((line) => (
-        <DiffLine line={line} />
-      ))}
-    </div>
+/** The fields into which a variable may have put a password. */
+const SENSITIVE = /\.(Env|Options)\.|\.(Args|Command|Test|Check)$|Labels\.(?!com\.docker\.)/;
+
+/** This page is shown to others, so such values take a click. */
+export function Changes({ changes }: { changes: V1["Change"][] }) {
+  const [showsValues, setShowsValues] = useState(false);
+  const isHidden = (it: V1["Change"]) => !showsValues && SENSITIVE.test(it.Field);
+  const hidden = (value: unknown) => (value == null ? null : "(hidden)");
+  const shown = changes.map((it) =>
+    isHidden(it) ? { ...it, Old: hidden(it.Old), New: hidden(it.New) } : it,
   );
+  return (
+    changes.length > 0 && (
+      <>
+        <div class="diff">
+          {shown.flatMap(changeLines).map((line) => (
+            <DiffLine line={line} />
+          ))}
+        </div>
+        {changes.some(isHidden) && (
+          <button type="button" onClick={() => setShowsValues(true)}>
+            Show values
+          </button>
+        )}
+      </>
+    )
+  );
+}
 
 const step = ({ Step, From, To, Refusals }: V1["PlannedTask"]) =>
   ({

@@ -98,7 +98,7 @@ export function rollBackStack(name: string, To: number, hasFailed = false): Acti
     fields: {
       ...PRUNE,
       secrets: {
-        label: "Also give secrets the data of that version (--restore-secrets)",
+        label: "Also give secrets and variables the values of that version (--restore-secrets)",
         type: "checkbox",
       },
       include: { label: "Services with data that go back too (--include)", optional: true },

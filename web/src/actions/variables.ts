@@ -31,7 +31,7 @@ const settingCommand = ({ Spec }: Service, variables: string[]) => [
 ];
 
 /** Leaves out empty lines and comments, so that a file of variables can be pasted. */
-const lines = (text: string) =>
+export const lines = (text: string) =>
   text
     .split("\n")
     .map((line) => line.trimStart())

@@ -6,12 +6,12 @@ import { canWrite, may, toChange, type V1 } from "../api/client";
 import { Observable } from "../observable";
 import { go, href } from "../state/address";
 import { useLoad } from "../state/load";
-import { readContent } from "../state/stacks";
+import { fileOf, readContent } from "../state/stacks";
 import { Do } from "../ui/action";
 import { Editor } from "../ui/code";
 import { Card, Loaded, Note, Page } from "../ui/layout";
 
-const readFile = async (name: string, version: number) => (await readContent(name, version)).File;
+const readFile = async (name: string, version: number) => fileOf(await readContent(name, version));
 
 /** By stack. An edit survives a look at another page. The new stack has the empty name. */
 const drafts = new Observable(new Map<string, Draft>());
@@ -42,9 +42,9 @@ export function StackFile({ stack, version }: { stack: string; version: V1["Stac
       }
     >
       <p class="body muted">
-        This is the file of version {version.Version}, with its variables filled in and without the
-        data of secrets. If you deploy a change here, make it in your own file too, or the next
-        deployment from there undoes it.
+        This is the file of version {version.Version}, without the data of secrets. Its variables
+        get the stored values, or else those of that version. If you deploy a change here, make it
+        in your own file too, or the next deployment from there undoes it.
       </p>
       {(version.RolledBack || version.State === "failed") && (
         <Note tone="warn">

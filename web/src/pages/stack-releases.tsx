@@ -8,7 +8,7 @@ import { firstNames, printable, sentence } from "../format";
 import { Version } from "../parts/version";
 import { useLoad } from "../state/load";
 import { releaseState, shortCommit } from "../state/releases";
-import { readContent } from "../state/stacks";
+import { changedVariables, fileOf, readContent } from "../state/stacks";
 import { Do } from "../ui/action";
 import { FileDiff } from "../ui/code";
 import { Loaded, Note, Unread } from "../ui/layout";
@@ -121,6 +121,7 @@ function Changes({ before, after, open }: { before: Content; after: Content; ope
     "a new image for": changed("Images"),
     "new data in the secret": changed("Secrets"),
     "new data in the config": changed("Configs"),
+    "a new value of": changedVariables(before, after),
     "the file adds": only(after, before),
     "the file no longer has": only(before, after),
   }).filter(([, names]) => names.length);
@@ -131,9 +132,9 @@ function Changes({ before, after, open }: { before: Content; after: Content; ope
           {sentence(words)} {firstNames(names)}.
         </p>
       ))}
-      {before.File !== after.File && (
-        <Fold title="Changes to the file" open={open}>
-          <FileDiff before={before.File} after={after.File} />
+      {fileOf(before) !== fileOf(after) && (
+        <Fold title="Changes to the file" open={open && !!before.Fillings && !!after.Fillings}>
+          <FileDiff before={fileOf(before)} after={fileOf(after)} />
         </Fold>
       )}
     </>

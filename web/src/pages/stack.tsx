@@ -36,6 +36,7 @@ import { Table } from "../ui/table";
 import { Badge, Prose, When } from "../ui/text";
 import { StackFile } from "./stack-file";
 import { Releases } from "./stack-releases";
+import { StackVariables } from "./stack-variables";
 
 const Expiry = ({ of }: { of: V1["StackSummary"] }) => (
   <span class="muted">
@@ -192,6 +193,7 @@ export function StackPage({ name }: { name: string }) {
           file:
             hasRole("deployer", name) &&
             withStatus((it) => <StackFile stack={name} version={it.Versions.at(-1)!} />),
+          variables: canWrite(toChange(name)) && <StackVariables stack={name} version={current} />,
           logs: <TaskLogs of="stacks" name={name} tasks={own.flatMap(tasksOf)} />,
           events: <Events about={{ stack: name }} />,
         }}

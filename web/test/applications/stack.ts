@@ -73,7 +73,8 @@ function checkOut() {
   return (status: number, ...flags: string[]) => {
     writeFileSync(`${folder}/.env`, `STATUS=${status}\n`);
     const file = `--compose-file=${folder}/compose.yaml`;
-    return shoal("manager1", "stack", "deploy", "--resolve-image=never", file, ...flags, STACK);
+    const options = ["--resolve-image=never", "--variables=local", file];
+    return shoal("manager1", "stack", "deploy", ...options, ...flags, STACK);
   };
 }
 
@@ -103,7 +104,7 @@ async function file(ui: Dashboard) {
   await ui.follow("File");
   const editor = ui.page.getByLabel("Compose file");
   const text = await editor.inputValue();
-  const asWritten = FILE.slice(0, FILE.indexOf("  migrate:\n")).replace("${STATUS}", '"200"');
+  const asWritten = FILE.slice(0, FILE.indexOf("  migrate:\n")).replace("${STATUS}", '"${STATUS}"');
   assert.equal(text.slice(0, asWritten.length), asWritten);
   assert.doesNotMatch(text, /hunter/);
   await ui.judge("stack-file");
@@ -117,6 +118,9 @@ async function file(ui: Dashboard) {
   assert.match(await history("Message"), /Edited in the dashboard$/);
   const password = ["service", "exec", "bakery_db", "cat", "/run/secrets/password"];
   assert.equal(await shoal("manager1", ...password), "hunter2");
+  await ui.follow("Variables");
+  await see(ui.row("STATUS"), "Deployed");
+  await ui.judge("stack-variables");
 }
 
 async function canary(ui: Dashboard) {
