@@ -23,6 +23,8 @@ inputs:
     description: The Compose files, one on each line. By default they are found as Compose finds them.
   expires:
     description: Makes the stack a preview, which is removed this long after its last deployment, such as `3d`.
+  variables:
+    description: "Whose values count if the job has a `.env`, an env file or a secret's file that differs from the cluster's: `local` or `stored`."
   arguments:
     description: Further arguments of `shoal stack deploy`, one on each line.
   working-directory:
@@ -64,4 +66,5 @@ runs:
         INPUT_COMMAND: ${{ inputs.command }}
         INPUT_FILES: ${{ inputs.files }}
         INPUT_EXPIRES: ${{ inputs.expires }}
+        INPUT_VARIABLES: ${{ inputs.variables }}
         INPUT_ARGUMENTS: ${{ inputs.arguments }}

@@ -50,6 +50,7 @@ arguments=()
 add_lines --compose-file= "$INPUT_FILES"
 add_lines --target= "${INPUT_TARGET-}"
 add_lines --expires= "$INPUT_EXPIRES"
+add_lines --variables= "${INPUT_VARIABLES:-}"
 add_lines '' "$INPUT_ARGUMENTS"
 arguments+=(-- "${INPUT_STACK:-.}")
 

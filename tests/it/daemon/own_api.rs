@@ -77,11 +77,12 @@ fn root_every_json_answer_fits_the_openapi_document() {
     });
 }
 
+const PLANNED: &str =
+    r#"{"Services":[{"Name":"new","TaskTemplate":{"ContainerSpec":{"Image":"busybox"}}}]}"#;
+
 /// A call of each route: a name for its path, a query and a body. `image` is the query that names
 /// an image in a registry.
 fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &'a str)> {
-    let spec =
-        r#"{"Services":[{"Name":"new","TaskTemplate":{"ContainerSpec":{"Image":"busybox"}}}]}"#;
     vec![
         ("get /openapi.json", "", "", ""),
         ("get /services/{name}/explain", "stuck", "", ""),
@@ -92,13 +93,16 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /services/{name}/second-copy", "web", "", ""),
         ("post /builds/plan", "", "", r#"{"Builds":[{"Platforms":["linux/s390x"]}]}"#),
         ("get /tasks/{name}", "web", "", ""),
-        ("post /plan", "", "", spec),
+        ("post /plan", "", "", PLANNED),
         ("get /services/{name}/progress", "web", "", ""),
         ("post /stacks/{name}/deploy", "shop", "", r#"{"File":"services: {}"}"#),
         ("get /stacks/{name}", "shop", "", ""),
         ("get /stacks/{name}/watch", "shop", "", ""),
         ("get /stacks/{name}/content", "shop", "?version=1", ""),
         ("get /stacks/{name}/basis", "shop", "", ""),
+        ("post /stacks/{name}/variables", "shop", "", r#"{"Set":{"A":"1"}}"#),
+        ("get /stacks/{name}/variables", "shop", "", ""),
+        ("post /stacks/{name}/compare-secrets", "shop", "", "{}"),
         ("get /stacks/{name}/build-log", "shop", "?version=1", ""),
         ("post /stacks/{name}/rollback", "shop", "", r#"{"To":1}"#),
         ("get /volumes", "", "", ""),

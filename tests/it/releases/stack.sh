@@ -43,7 +43,7 @@ done
 before=$(tasks)
 on manager2 deploy 1 -c agent.yml
 is '' state shop_web shop_agent
-RELEASE=2 has 'Env.RELEASE: 1 → 2' shoal stack deploy --plan -c stack.yml -c agent.yml shop
+RELEASE=2 has 'Env.RELEASE: 1 → 2' shoal stack deploy --plan --show-values -c stack.yml -c agent.yml shop
 is "$(one_line "$before")" tasks
 
 on manager3 deploy 2 --prune

@@ -78,7 +78,7 @@ services:
 secrets:
   key: {file: ./key.txt}
 END
-deploy() { shoal stack deploy --resolve-image never -c compose.yaml shop; }
+deploy() { shoal stack deploy --variables local --resolve-image never -c compose.yaml shop; }
 deploy
 is third-pw of_program shop_web
 task=$(docker service ps -q shop_web)

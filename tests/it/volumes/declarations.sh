@@ -149,7 +149,7 @@ protection() {
     echo RESTIC_PASSWORD=old >credentials
     echo AWS_ACCESS_KEY_ID=new >>credentials
     protect 9
-    deploy -c db.yaml shop
+    deploy --variables local -c db.yaml shop
     soon is "$all" settings
     soon is true volume shop_data '{{range .Copies}}{{if .AsOf}}true{{end}}{{end}}'
 

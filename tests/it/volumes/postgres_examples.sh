@@ -145,7 +145,7 @@ password() {
     sed -n '/^ *```sql$/,/^ *```$/{/```/!p}' "$examples/../docs/guides/postgresql.md" >new-user.sql
     printf '%s\n' second second | cat new-user.sql - | shoal svc exec -i store_db psql -v ON_ERROR_STOP=1
     log_in shop_2 second
-    echo DATABASE_URL=postgres://shop_2:second@db/postgres >>store/.env
+    shoal env set -p store DATABASE_URL=postgres://shop_2:second@db/postgres
     # A change of the Compose file goes with it, so that the rollback below has tasks to replace.
     sed -i 's/memory: 256m/memory: 300m/' store/compose.yaml
     deploy

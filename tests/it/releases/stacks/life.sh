@@ -57,7 +57,7 @@ is "$before" state
 
 # A new image and a new secret are one update, so that a rollback undoes both.
 echo again >app/word
-has 'Removing service shop_extra' deploy --prune
+has 'Removing service shop_extra' deploy --prune --variables local
 is 'again two' within shop_web sh -c 'cat /word /run/secrets/key'
 shoal svc rollback -d shop_web
 soon is 'built one' within shop_web sh -c 'cat /word /run/secrets/key'

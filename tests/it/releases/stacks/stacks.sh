@@ -123,7 +123,7 @@ services:
     depends_on: {db: {condition: service_started, restart: true}, migrate: {condition: service_completed_successfully}}
     deploy: {update_config: {monitor: 100ms}}
 END
-    deploy() { echo "V=$1" >.env; shoal stack deploy -c compose.yaml shop; }
+    deploy() { echo "V=$1" >.env; shoal stack deploy --variables local -c compose.yaml shop; }
     restarts() { shoal svc inspect -f '{{.Spec.TaskTemplate.ForceUpdate}}' shop_web; }
     touch out/ok; deploy 1
     rm out/ok; refused 'shop_web (not deployed)' deploy 2
@@ -155,7 +155,7 @@ services:
 secrets: {key: {environment: V}}
 configs: {page: {environment: V}}
 END
-    deploy() { echo "V=$1" >.env; shift; shoal stack deploy -c compose.yaml "$@" shop; }
+    deploy() { echo "V=$1" >.env; shift; shoal stack deploy --variables local -c compose.yaml "$@" shop; }
     has 'the job runs now' deploy 1 --plan
     deploy 1
     has 'replace   shop_web.1' deploy 2 --plan

@@ -12,3 +12,4 @@ mod shares;
 mod specs;
 mod stacks;
 mod story;
+mod variables;

@@ -1,0 +1,110 @@
+# shellcheck shell=bash
+# One project on the owner's laptop, in a colleague's clone and in a CI job.
+# shellcheck disable=SC2016 # Single quotes hold plain backticks, or text that is expanded later.
+. "${0%/*}/lib.sh"
+
+in_project owner
+cat >compose.yaml <<'END'
+name: shop
+services:
+  web:
+    image: busybox:${TAG:-latest}
+    command: sh -c 'exec sleep 600' ${PASSWORD}
+    stop_signal: SIGKILL
+    env_file: [web.env, public.env]
+    environment: {URL: "pg://shop:${PASSWORD}@db"}
+    secrets: [key, cert]
+    deploy: {update_config: {monitor: 100ms}}
+secrets:
+  key: {content: "key=${KEY}${MORE:-};"}
+  cert: {file: ./cert}
+END
+commit() { git add compose.yaml public.env; git -c user.name=T -c user.email=t@test commit -qm shop; }
+echo COLOUR=red >public.env
+git init -q; commit
+printf '%s\n' PASSWORD=hush-one KEY=sealed-one UNUSED=sealed-unused >.env
+echo MODE=hush-mode >web.env
+echo sealed-cert >cert
+seen() { within shop_web sh -c 'echo $URL $MODE $(cat /run/secrets/key /run/secrets/cert)'; }
+hides() { ! got_has hush || wrong 'no value' output; }
+
+has 'Keep a copy outside of the cluster' shoal deploy; hides
+open_port
+invite dan --role deployer --stack 'shop*'
+invite vic --role viewer --stack shop
+dan() { as dan shoal "$@"; }
+docker tag busybox busybox:two
+shoal stack allow 'shop*' --image busybox
+
+# A fresh clone changes nothing, and nobody gets more than the services show.
+in_project clone; git clone -q ../owner .
+task=$(containers shop_web)
+dan deploy
+is "$task" containers shop_web
+is 1 dan stack history --format '{{.Version}}'
+lacks hush dan env ls
+is 'KEY (secret) PASSWORD hush-one MODE hush-mode' dan env ls --show-values --format '{{.Name}} {{.Value}}'
+lacks sealed as dan api /shoal/v1/stacks/shop/variables; got_has hush-one
+refused 'permission denied' as vic shoal env ls
+refused 'permission denied' as vic shoal env set A=1
+refused 'only secrets use the variable KEY' dan deploy -c compose.yaml -c - <<<'services: {web: {environment: [KEY]}}'
+refused 'web.env' dan deploy -p shop-preview --expires 1h
+
+# Old files, and a job that lacks a value.
+printf '%s\n' PASSWORD=hush-old KEY=sealed-old >.env; echo old >cert
+refused '.env differs from what the cluster has for stack shop: PASSWORD, secret shop_key' dan deploy
+got_has 'cert differs'; hides
+has 'Env.URL: pg://shop:${PASSWORD}@db' dan deploy --plan; hides
+has 'hush-one@db → pg://shop:hush-old' dan deploy --plan --show-values
+dan deploy --variables stored
+rm .env cert
+PASSWORD='' refused 'PASSWORD had a value' dan deploy; hides
+is "$task" containers shop_web
+
+# New values come with the next deployment. A file in git needs no question.
+has 'next `shoal deploy`' dan env set PASSWORD=hush-two MORE=,sealed-more TAG=two
+echo sealed-two | dan env set KEY
+lacks sealed dan env ls --show-values; got_has 'takes effect'
+echo COLOUR=blue >public.env; commit
+has 'Variables that change: COLOUR, PASSWORD' dan deploy; hides
+is 'pg://shop:hush-two@db hush-mode key=sealed-two,sealed-more;sealed-cert' seen
+has 'new value of COLOUR, PASSWORD' dan stack diff; hides
+has Args dan svc diff web; hides
+
+# The image and what git has go back, and the password does not.
+has 'keep their present values: `PASSWORD`' dan rollback; hides
+is 'pg://shop:hush-two@db hush-mode key=sealed-two,sealed-more;sealed-cert' seen
+has busybox:latest shoal svc inspect -f '{{json .Spec}}' shop_web; got_has COLOUR=red
+lacks hush-one shoal svc inspect -f '{{json .Spec}}' shop_web
+
+# The owner's files replace what is stored, and the environment wins without being stored.
+cd ../owner
+PASSWORD=hush-once shoal deploy --variables local
+has 'hush-once@db' seen
+has hush-two shoal env ls --show-values
+shoal env rm PASSWORD
+cd ../clone
+refused 'PASSWORD had a value and now has none' dan deploy
+shoal stack rm shop
+is '' shoal env ls --format '{{.Name}}'
+
+# A bad release goes back by itself, but not to a password that the database no longer has.
+in_project bank
+cat >compose.yaml <<'END'
+x-app: &app {image: busybox, stop_signal: SIGKILL, environment: [DB_PASSWORD]}
+services:
+  db: {<<: *app, command: sleep 600, volumes: ["data:/data"], deploy: {update_config: {monitor: 100ms}}}
+  web:
+    <<: *app
+    command: sh -c 'echo using $$DB_PASSWORD; ${CHECK:-true} && touch /up && exec sleep 600'
+    restart: always
+    healthcheck: {test: test -e /up, interval: 200ms, start_period: 60s, start_interval: 200ms}
+    depends_on: [db]
+    deploy: {update_config: {monitor: 100ms, failure_action: rollback}, rollback_config: {monitor: 100ms}}
+volumes: {data: {}}
+END
+shoal env set DB_PASSWORD=hush-one
+shoal deploy
+shoal env set DB_PASSWORD=hush-two
+CHECK=false refused 'gets a new value of `DB_PASSWORD`' shoal deploy; hides
+soon is hush-two within bank_web sh -c 'echo $DB_PASSWORD'
