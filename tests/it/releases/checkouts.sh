@@ -43,6 +43,7 @@ services:
     configs: [motd]
     x-readiness: {check: "tcp:80", interval: 200ms}
     deploy: {update_config: {monitor: 100ms}}
+  migrate: {build: {context: ., target: assets}, command: "true", deploy: {mode: replicated-job}}
   db: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, volumes: ["data:/data"]}
 volumes: {data: {}}
 configs: {motd: {file: motd}}
@@ -63,6 +64,7 @@ cd conf
 has shop_web ann stack ps
 soon has serving ann logs web
 has serving ann logs
+refused 'no service `wbe`' ann logs wbe
 is '.gitignore Dockerfile compose.yaml conf index.html motd' ann svc exec web ls -A /www
 is shop_data ann volume inspect --cluster -f '{{.Name}}' data
 refused 'write `shop_db`' ann svc rm db
@@ -95,6 +97,9 @@ has 'a new build of shop-web' ann deploy --plan -c compose.yaml -c <(echo 'servi
 has 'From version 1 to 2' ann stack diff 1 2
 ann rollback
 is one ann svc exec web cat /www/index.html
+
+echo junk >>.git/info/exclude; touch junk
+has 'git ignores, such as `junk`,' ann deploy --plan
 
 # A file that can't be read sends no command to another cluster.
 echo '}{' >>compose.yaml

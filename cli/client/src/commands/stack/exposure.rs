@@ -3,11 +3,14 @@
 //! the nodes, and each laptop would build another image.
 
 use super::files::Loaded;
-use crate::checkout::ContextFilter;
+use crate::checkout::{ContextFilter, git, is_bookkeeping};
 use crate::commands::build_context::LocalContext;
 use shoal_model::stack::Dialect;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+
+/// How many files one note names.
+const NAMES_MAX: usize = 3;
 
 /// How to send the context, and the lines that tell the user about it. What the Dockerfile or an
 /// exception in `.dockerignore` names is sent. So is everything in Swarm's dialect, where a stack
@@ -55,5 +58,30 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
             context.rules_path.display()
         ));
     }
+    notes.extend(ignored_by_git(context, loaded, &words));
     (ContextFilter { checkout, left_out, omits_git }, notes)
+}
+
+/// Such files may be the results of the user's own build step, so they are sent. The note leaves
+/// out those that are among the `words` of the Dockerfile.
+fn ignored_by_git(context: &LocalContext, loaded: &Loaded, words: &[&str]) -> Option<String> {
+    let listing = git(&context.dir, &["ls-files", "-zoi", "--exclude-standard", "--directory"]);
+    let listing = String::from_utf8_lossy(&listing);
+    let is_stray = |name: &&str| {
+        !words.contains(name)
+            && *name != "."
+            && !is_bookkeeping(Path::new(name))
+            && !loaded.private_files.contains(&context.dir.join(name))
+            && !context.rules.excludes(name.as_bytes()).unwrap_or(false)
+    };
+    let names = listing.split_terminator('\0').map(|name| name.trim_end_matches('/'));
+    let names = Vec::from_iter(names.filter(is_stray).take(NAMES_MAX));
+    (!names.is_empty()).then(|| {
+        format!(
+            "The build gets files that git ignores, such as `{}`, so another checkout may give \
+             another image. Unless it needs them, list them in {}",
+            names.join("`, `"),
+            context.rules_path.display()
+        )
+    })
 }
