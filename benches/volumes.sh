@@ -1,40 +1,15 @@
 #!/bin/bash
 # volumes.sh SHOAL [PERCENT] [PART…]: prints the table of volumes in docs/reference/measurements.md, for the program SHOAL.
 #
-# PERCENT scales all sizes and times down, to try the script. The parts are `postgres`, `freezes` and `moves`.
+# PERCENT scales all sizes and times down, to try the script. The parts are `postgres`, `freezes`, `moves` and `whole`.
 # ROUNDS is the number of moves with snapshots, 3 by default.
 # It needs root, and at full size 25 GiB in TMPDIR, which should be on ext4.
 set -eEo pipefail
-program=$(realpath "$1") percent=${2:-100} parts=${*:3}
-repository=$(realpath "$(dirname "$0")/..")
-work=$(mktemp -d) times=$(mktemp -d -p /dev/shm)
-export SHOAL_PLAYGROUND=$work/playground LC_ALL=C
-cd "$work"
-# Only the rows go to standard output.
-exec 3>&1 >log 2>&1 </dev/null
-finish() {
-    local code=$?
-    [ $code = 0 ] || tail -n 20 log >&3
-    "$program" playground down || true
-    rm -rf "$work" "$times"
-    exit $code
-}
-trap finish EXIT
-trap 'echo "line $LINENO: $BASH_COMMAND" >&2' ERR
+percent=${2:-100} parts=${*:3}
+# shellcheck source=prelude.sh
+. "${0%/*}/prelude.sh"
 
-socket() { echo unix://"$SHOAL_PLAYGROUND"/hosts/"$1"/run/shoal.sock; }
-on() { timeout 900 "$program" --host "$(socket "$1")" "${@:2}"; }
-shoal() { on manager1 "$@"; }
-inside() { "$program" playground exec "$@"; }
-# shellcheck source=../tests/it/harness/checks.sh
-. "$repository/tests/it/harness/checks.sh"
-soon_seconds=120 soon_pause=0.05
-is_compares=text
 scaled() { echo $((($1 * percent + 99) / 100)); }
-now_ms() { date +%s%3N; }
-median() { sort -n | awk '{ all[NR] = $1 } END { print all[int((NR + 1) / 2)] }'; }
-row() { echo "| $1 | $2 | $3 |" >&3; }
-
 volume() { shoal volume inspect --cluster -f "$2" "$1"; }
 holder() { volume "$1" '{{.Node}}'; }
 other() { if [ "$(holder "$1")" = worker1 ]; then echo worker2; else echo worker1; fi; }
@@ -205,11 +180,27 @@ moves() {
     done
 }
 
+whole() {
+    local mib began rival gap
+    mib=$(scaled 1024)
+    start_writer directory "$mib" data
+    began=$(now_ms)
+    rsync -a --fsync "$(data_dir data)/" rsynced
+    rival=$(($(now_ms) - began))
+    rm -r rsynced
+    began=$(now_ms)
+    gap=$(longest_gap shoal volume move data "$(other data)")
+    row 'the whole move of that file, in a directory' "$mib MiB" \
+        "$(($(now_ms) - began)) ms, with a stop of $gap ms; a local \`rsync --fsync\` takes $rival ms"
+    soon is '' volume data '{{range .Former}}old{{end}}'
+    remove writer data
+}
+
 "$program" playground up --managers 1 --workers 2 3>&-
 for node in worker1 worker2; do
     CLIENT=$program SHOAL_HOST=$(socket $node) sh "$repository/examples/compose/images.sh" postgres
 done
 echo RESTIC_PASSWORD=benchmark | shoal secret create backup -
 printf '| | data | |\n|---|--:|---|\n' >&3
-for part in ${parts:-postgres freezes moves}; do $part; done
+for part in ${parts:-postgres freezes moves whole}; do $part; done
 printf '\nThe run took %s s.\n' $SECONDS >&3

@@ -99,6 +99,8 @@ usage: cargo xtask COMMAND
                    build of shoal (needs sshd)
   bench volumes [PERCENT] [PART…]
                    the table of volumes: pauses, moves and copies, at this share of its sizes (installs rsync)
+  bench wordpress [ROUNDS]
+                   requests a second and memory of WordPress, beside Compose with Traefik (installs them)
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
   bench report     run the benchmarks of docs/reference/measurements.md, and write its table and chart
@@ -183,6 +185,7 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("php-mysql", "/usr/share/doc/php-mysql"),
     ("mariadb-server-core", "mariadb-install-db"),
     ("wordpress", "/usr/share/wordpress"),
+    ("wordpress-theme-twentytwentythree", "/usr/share/doc/wordpress-theme-twentytwentythree"),
     ("php-pgsql", "/usr/share/doc/php-pgsql"),
     ("prometheus", "prometheus"),
     ("prometheus-alertmanager", "prometheus-alertmanager"),
@@ -252,8 +255,13 @@ fn main() -> ExitCode {
         ["bench", "build", commits @ ..] => build_times::measure(commits),
         ["bench", "dashboard"] => web::bench(),
         ["bench", "proxy", rounds @ ..] => proxy::bench(rounds),
-        ["bench", "volumes", args @ ..] => bench_script("volumes", &[("rsync", "rsync")], args),
-        ["bench", "trips", args @ ..] => bench_script("trips", &[("python3", "python3")], args),
+        ["bench", "volumes", args @ ..] => {
+            bench_script("volumes", &[("rsync", "rsync")], &[], args)
+        }
+        ["bench", "trips", args @ ..] => {
+            bench_script("trips", &[("python3", "python3")], &[], args)
+        }
+        ["bench", "wordpress", rounds @ ..] => bench_wordpress(rounds),
         ["bench", "nomad", times @ ..] => report::beside_nomad(times),
         ["bench", "report"] => report::measure_and_write(),
         ["bench", "redraw"] => report::write(),
@@ -555,12 +563,24 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
 }
 
 /// Runs `benches/NAME.sh` with the `dist` profile.
-fn bench_script(name: &str, packages: &[(&str, &str)], args: &[&str]) -> Result<()> {
+fn bench_script(
+    name: &str,
+    packages: &[(&str, &str)],
+    rivals: &[PathBuf],
+    args: &[&str],
+) -> Result<()> {
     require_root()?;
     install_packages(packages)?;
     run(&mut cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--bin", "shoal"]))?;
     let shoal = example("", "dist")?.with_file_name("shoal");
-    run(sealed(root().join(format!("benches/{name}.sh"))).arg(shoal).args(args))
+    let mut script = sealed(root().join(format!("benches/{name}.sh")));
+    run(script.arg(shoal).args(args).env("PATH", tools::path_with(rivals)?))
+}
+
+fn bench_wordpress(rounds: &[&str]) -> Result<()> {
+    let own = [("docker.io", "dockerd"), ("nginx", "nginx"), ("wrk", "wrk")];
+    let rivals = [proxy::rivals()?, vec![clients::compose()?]].concat();
+    bench_script("wordpress", &[LONG_PACKAGES, &own].concat(), &rivals, rounds)
 }
 
 /// Runs the cases that `words` name, or all: those of this machine's architecture first.
