@@ -4,7 +4,7 @@
 //! digests. Files that none of its images need are then deleted.
 
 use crate::content::{Content, ContentError, StagedBlob};
-use crate::ensure::EnsureError;
+use crate::ensure::{BlobSource, EnsureError};
 use crate::feed::{ChunkReader, feed_archive};
 use crate::image::LoadedImage;
 use crate::index::{ImageRecord, Origin};
@@ -180,7 +180,7 @@ impl ImageStore {
     ) -> Result<LoadedImage, LoadError> {
         let mut layers = layers_of(&found.manifest, &found.config)?;
         let _hold = self.inner.hold(layer_names(&layers));
-        self.ensure_layers(&mut layers, None, progress)
+        self.ensure_layers(&mut layers, BlobSource::Archive, progress)
             .await
             .map_err(|(layer, err)| LoadError::Layer { layer, err: Box::new(err) })?;
         let inner = Arc::clone(&self.inner);

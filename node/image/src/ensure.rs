@@ -41,14 +41,33 @@ impl Drop for CancelOnDrop {
     }
 }
 
+/// Where the blobs of an image's layers come from.
+#[derive(Clone, Copy)]
+pub(crate) enum BlobSource<'a> {
+    /// They have been in the store for some time, and may be damaged.
+    Store,
+    /// The caller has just hashed them, and put them into the store.
+    Archive,
+    /// Those that the store lacks, or that are damaged, are downloaded.
+    Registry(&'a Registry),
+}
+
+impl<'a> BlobSource<'a> {
+    fn registry(self) -> Option<&'a Registry> {
+        match self {
+            Self::Registry(registry) => Some(registry),
+            Self::Store | Self::Archive => None,
+        }
+    }
+}
+
 impl ImageStore {
     /// Makes sure that all layers have a blob and a snapshot, and fills in their unpacked sizes.
-    /// Layers are worked on in parallel and become visible from the lowest up. `registry` is where
-    /// missing blobs come from.
+    /// Layers are worked on in parallel and become visible from the lowest up.
     pub(crate) async fn ensure_layers(
         &self,
         layers: &mut [Layer],
-        registry: Option<&Registry>,
+        blobs: BlobSource<'_>,
         progress: &ProgressSink,
     ) -> Result<(), (Digest, EnsureError)> {
         let chains: Vec<Digest> = layers.iter().map(|layer| layer.chain_id.clone()).collect();
@@ -60,7 +79,7 @@ impl ImageStore {
             let below = &chains[..at];
             let below_ready = below_ready.replace(next);
             work.push(async move {
-                let info = self.ensure_layer(layer, below, below_ready, registry, progress).await;
+                let info = self.ensure_layer(layer, below, below_ready, blobs, progress).await;
                 let info = info.map_err(|err| (layer.blob.clone(), err))?;
                 if ready.send(()).is_err() {
                     tracing::trace!("nothing lies above the top layer");
@@ -80,7 +99,7 @@ impl ImageStore {
         layer: &Layer,
         below: &[Digest],
         below_ready: Option<oneshot::Receiver<()>>,
-        registry: Option<&Registry>,
+        blobs: BlobSource<'_>,
         progress: &ProgressSink,
     ) -> Result<SnapshotInfo, EnsureError> {
         let id = layer.blob.short();
@@ -100,7 +119,7 @@ impl ImageStore {
             progress.layer(id, LayerState::AlreadyExists);
             return Ok(info);
         }
-        let host = registry.map(|registry| registry.host.clone());
+        let host = blobs.registry().map(|registry| registry.host.clone());
         let permit = match self.inner.permits.try_take(host.clone()) {
             Some(permit) => permit,
             None => {
@@ -108,7 +127,7 @@ impl ImageStore {
                 self.inner.permits.take(host).await
             }
         };
-        let staged = self.stage(layer, registry, progress).await?;
+        let staged = self.stage(layer, blobs, progress).await?;
         drop(permit);
         self.inner.verified.note(layer);
         if let Some(below_ready) = below_ready {
@@ -151,11 +170,11 @@ impl ImageStore {
     async fn stage(
         &self,
         layer: &Layer,
-        registry: Option<&Registry>,
+        blobs: BlobSource<'_>,
         progress: &ProgressSink,
     ) -> Result<StagedLayer, EnsureError> {
         if self.inner.content.has_blob(&layer.blob) {
-            match (self.stage_local(layer, progress).await, registry) {
+            match (self.stage_local(layer, blobs, progress).await, blobs.registry()) {
                 (Ok(staged), _) => return Ok(staged),
                 (Err(err), Some(_)) if is_damage(&err) => {
                     let path = self.inner.content.blob_path(&layer.blob);
@@ -169,7 +188,7 @@ impl ImageStore {
                 (Err(err), _) => return Err(err.into()),
             }
         }
-        let Some(registry) = registry else {
+        let Some(registry) = blobs.registry() else {
             let path = self.inner.content.blob_path(&layer.blob);
             return Err(ContentError::Missing { path }.into());
         };
@@ -180,13 +199,18 @@ impl ImageStore {
     async fn stage_local(
         &self,
         layer: &Layer,
+        blobs: BlobSource<'_>,
         progress: &ProgressSink,
     ) -> Result<StagedLayer, LayerError> {
         let file = self.inner.content.open_blob(&layer.blob)?;
         let total = layer.blob_bytes;
         let counts =
             progress.counter(&layer.blob, move |current| LayerState::Extracting { current, total });
-        let (job, _cancel) = self.job(layer, LayerInput::File(file), Box::new(counts));
+        let input = match blobs {
+            BlobSource::Archive => LayerInput::Hashed(file, layer.blob.clone()),
+            BlobSource::Store | BlobSource::Registry(_) => LayerInput::File(file),
+        };
+        let (job, _cancel) = self.job(layer, input, Box::new(counts));
         let content = Arc::clone(&self.inner.content);
         shoal_spawn::spawn_blocking(move || stage_layer(&content, job))
             .await
@@ -249,7 +273,7 @@ impl ImageStore {
         below: &[Digest],
     ) -> Result<SnapshotInfo, LayerError> {
         let none = ProgressSink::none();
-        match self.ensure_layer(layer, below, None, None, &none).await {
+        match self.ensure_layer(layer, below, None, BlobSource::Store, &none).await {
             Ok(info) => Ok(info),
             Err(EnsureError::Layer(err)) => Err(err),
             // No registry was passed, so this error can't occur.

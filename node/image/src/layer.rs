@@ -74,6 +74,8 @@ pub(crate) enum LayerInput {
     Stream(mpsc::Receiver<Result<Bytes, io::Error>>),
     /// A file on this machine.
     File(File),
+    /// A file that was just written, with the digest that was computed on the way.
+    Hashed(File, Digest),
 }
 
 /// The work to do for a layer.
@@ -260,11 +262,12 @@ impl Intake {
         cancelled: Arc<AtomicBool>,
         on_bytes: Box<dyn FnMut(u64) + Send>,
     ) -> Self {
+        let needs_hasher = stage.is_none() && !matches!(source, LayerInput::Hashed(..));
         Self {
             source,
             chunk: Bytes::new(),
             file_buffer: vec![0; READ_BYTES],
-            hasher: stage.is_none().then(|| Hasher::new(algorithm)),
+            hasher: needs_hasher.then(|| Hasher::new(algorithm)),
             algorithm,
             stage,
             bytes: 0,
@@ -287,7 +290,7 @@ impl Intake {
                 }
                 None => Bytes::new(),
             },
-            LayerInput::File(file) => {
+            LayerInput::File(file) | LayerInput::Hashed(file, _) => {
                 let count = file.read(&mut self.file_buffer).map_err(LayerError::Read)?;
                 Bytes::copy_from_slice(&self.file_buffer[..count])
             }
@@ -325,15 +328,16 @@ impl Intake {
     }
 
     fn finish(self) -> Result<(Option<StagedBlob>, Digest, u64), LayerError> {
-        match (self.stage, self.hasher) {
-            (Some(stage), _) => {
+        match (self.stage, self.hasher, self.source) {
+            (Some(stage), ..) => {
                 let staged = stage.finish();
                 let digest = staged.digest.clone();
                 let bytes = staged.bytes;
                 Ok((Some(staged), digest, bytes))
             }
-            (None, Some(hasher)) => Ok((None, hasher.finish(), self.bytes)),
-            (None, None) => Err(LayerError::Cancelled),
+            (None, Some(hasher), _) => Ok((None, hasher.finish(), self.bytes)),
+            (None, None, LayerInput::Hashed(_, digest)) => Ok((None, digest, self.bytes)),
+            (None, None, _) => Err(LayerError::Cancelled),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Pulls an image from a registry.
 
 use crate::content::ContentError;
-use crate::ensure::EnsureError;
+use crate::ensure::{BlobSource, EnsureError};
 use crate::image::{Image, Layer};
 use crate::index::{ImageRecord, Origin};
 use crate::manifest::{Document, Manifest, ManifestError, ParsedConfig, complete, layers_of};
@@ -149,13 +149,13 @@ impl ImageStore {
         let (record, origin) = match pushed {
             Some(record) => (record, None),
             None => {
-                self.ensure_layers(&mut layers, Some(&registry), &progress).await.map_err(
-                    |(layer, err)| PullError::Layer {
-                        reference: reference.familiar(),
-                        layer,
-                        err: Box::new(err),
-                    },
-                )?;
+                self.ensure_layers(&mut layers, BlobSource::Registry(&registry), &progress)
+                    .await
+                    .map_err(|(layer, err)| PullError::Layer {
+                    reference: reference.familiar(),
+                    layer,
+                    err: Box::new(err),
+                })?;
                 let manifest = fetched.digest.clone();
                 let record = ImageRecord { manifest: manifest.clone(), layers };
                 (record, Some(Origin { manifest, top: listed_in, kept: Vec::new() }))

@@ -1,6 +1,7 @@
 //! An image in a registry or in a client's OCI layout, of which only single layers are fetched.
 
 use crate::content::{ContentError, sync_dir};
+use crate::ensure::BlobSource;
 use crate::image::Layer;
 use crate::manifest::{Document, ManifestError, ParsedConfig, complete, layers_of};
 use crate::progress::ProgressSink;
@@ -204,8 +205,8 @@ impl RemoteImage {
                 self.store.receive_blob(layout, &layer.blob, layer.blob_bytes).await?;
             }
         }
-        let fetched =
-            self.store.ensure_layers(&mut layers, self.registry.as_ref(), &progress).await;
+        let blobs = self.registry.as_ref().map_or(BlobSource::Store, BlobSource::Registry);
+        let fetched = self.store.ensure_layers(&mut layers, blobs, &progress).await;
         fetched.map(|()| layers).map_err(|(layer, err)| PullError::Layer {
             reference: self.name.clone(),
             layer,
