@@ -71,6 +71,11 @@ impl Mask {
         mask
     }
 
+    /// Hides one more value in free texts.
+    pub(crate) fn hide(&mut self, name: &str, value: &str) {
+        add_value(&mut self.values, value, name);
+    }
+
     /// Leaves the values that are part of a public name in free texts, which would otherwise show
     /// what they are.
     pub(crate) fn spare(&mut self, name: &str) {

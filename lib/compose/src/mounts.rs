@@ -274,7 +274,7 @@ impl<'a> Declared<'a> {
             given.any(|it| ledger.stored.get(&it.key) != Some(&Some(it.value.as_str())))
         };
         // A CI service sets a variable to nothing if it lacks the value.
-        let is_emptied = text.shown.iter().any(|it| {
+        let is_emptied = text.shown.iter().chain(&text.tested).any(|it| {
             let is_known = ledger.stored.get(&it.key) == Some(&None);
             it.origin == Origin::Environment && it.value.is_empty() && is_known
         });

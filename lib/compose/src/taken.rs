@@ -31,6 +31,8 @@ pub struct Taken {
     pub local_secrets: Vec<LocalSecret>,
     /// The names of the variables whose values only the cluster had.
     pub from_cluster: BTreeSet<String>,
+    /// The values that went into secrets, by their names. A task may print one.
+    pub in_secrets: BTreeMap<String, String>,
 }
 
 /// A secret whose data a fresh clone lacks.
@@ -145,6 +147,13 @@ impl Survey<'_> {
         start: usize,
     ) -> Vec<TextPiece> {
         filled.shown.iter().for_each(|variable| self.check(node, variable));
+        // An empty variable of the environment must not put a default in place of a stored value.
+        let defaulted: BTreeSet<_> = filled.defaults.iter().map(|(_, key)| key).collect();
+        for variable in &filled.tested {
+            if defaulted.contains(&variable.key) && self.ledger.stored.contains_key(&variable.key) {
+                self.check(node, variable);
+            }
+        }
         self.note(&filled.shown, Usage::Shown);
         self.note(&filled.tested, Usage::Tested);
         self.shared.extend(filled.defaults.iter().map(|(_, key)| key.clone()));
@@ -241,6 +250,8 @@ impl Survey<'_> {
         let mut file = path.map(|path| ledger.name_of(&path, &path.to_string_lossy()));
         if let Some(filled) = node.secret_text() {
             self.note(&filled.shown, Usage::InSecret);
+            let values = filled.spans.iter().map(|(_, it)| (it.key.name.clone(), it.value.clone()));
+            self.taken.in_secrets.extend(values);
             self.note(&filled.tested, Usage::Tested);
             let local =
                 filled.shown.iter().find(|it| it.origin == Origin::Local && !self.agrees(it));

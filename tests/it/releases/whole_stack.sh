@@ -31,7 +31,7 @@ services:
     <<: *app
     command: sh -c 'test $V != bad && grep -v wrong /run/secrets/password && mkdir /www && echo $V >/www/index.html && exec httpd -f -h /www'
     secrets: [password]
-    x-routes: ["shop.test:80,tls=off$GUARD"]
+    x-routes: ["shop.test:80,tls=off${GUARD:-}"]
     depends_on: {migrate: {condition: service_completed_successfully}}
     deploy:
       labels: {shoal.readiness: "tcp:80"}

@@ -94,6 +94,7 @@ fn load(
     let stack = compose::convert(&project, name, basis, true);
     let stack = stack.inspect_err(|_| project.warnings().iter().for_each(warn))?;
     let taken = project.taken(&stack)?;
+    taken.in_secrets.iter().for_each(|(name, value)| mask.hide(name, value));
     stack.services.iter().for_each(|service| mask.spare(service.image()));
     masking::install((!args.wait.show_values).then_some(mask));
     let named: Vec<_> = files.iter().chain(&flags.env_file).map(|path| real(path)).collect();
