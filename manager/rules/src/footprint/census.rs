@@ -207,6 +207,11 @@ impl<'a> Tally<'a, '_> {
         for stack in state.stacks() {
             self.add(Some(&stack.name), Some(Measure::Stacks), || 0);
         }
+        for variables in state.all_stack_variables() {
+            let kind = state.stack_by_name(&variables.stack).is_none().then_some(Measure::Stacks);
+            let content = (&variables.values, &variables.files, &variables.secrets);
+            self.add(Some(&variables.stack), kind, || size(codec::encode(&content)));
+        }
         for part in state.stack_parts() {
             self.add(Some(&part.stack), coming_kind(state, part), || part_bytes(part));
         }

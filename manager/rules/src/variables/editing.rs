@@ -11,8 +11,6 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 
 const NAMES_PER_EDIT_MAX: usize = 500;
-/// How many stacks may have variables before their first deployment.
-const UNDEPLOYED_STACKS_MAX: usize = 32;
 /// A shorter value is part of another one by chance.
 const COPIED_BYTES_MIN: usize = 8;
 
@@ -28,24 +26,12 @@ pub fn decide(
         let text = format!("change at most {NAMES_PER_EDIT_MAX} variables at once");
         return Err(Failure::invalid(text));
     }
-    let is_undeployed = |name: &str| state.stack_by_name(name).is_none();
-    let undeployed = state.all_stack_variables().filter(|other| is_undeployed(&other.stack));
-    if is_undeployed(stack)
-        && state.variables_of(stack).is_none()
-        && undeployed.count() >= UNDEPLOYED_STACKS_MAX
-    {
-        let text = format!(
-            "{UNDEPLOYED_STACKS_MAX} stacks have variables and were never deployed: deploy `{stack}` \
-             with a `.env` first"
-        );
-        return Err(Failure::new(ErrorCode::ResourceExhausted, text));
-    }
     let fillings = record::current_fillings(state, stack).unwrap_or_default();
     let in_services = fillings.iter().flat_map(|it| it.variables()).map(|(key, _)| key).collect();
     let draft = record::draft(state, stack, ids);
     let mut editor = Editor { draft, in_services, notes: Vec::new(), written_bytes: 0 };
     editor.apply(edit, repeated)?;
-    if is_undeployed(stack) {
+    if state.stack_by_name(stack).is_none() {
         editor.notes = vec![format!("stack `{stack}` has not been deployed yet")];
     }
     Ok((Vec::from_iter(record::write(state, editor.draft)?), editor.notes))
