@@ -7,6 +7,7 @@ use super::blame::{Share, Suspect, fillers, first_growth, may_stop};
 use super::level::{Alarm, LATELY, Level, PAUSE_MAX, Trend};
 use super::named::NamedFillers;
 use crate::linux::priority;
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use nix::sys::statvfs::{fstatvfs, statvfs};
 use shoal_agent::images::Spread;
@@ -15,17 +16,18 @@ use shoal_engine::{
     ContainerInfo, ContainerStatus, DiskAmount, EngineHandle, FileUsage, Footprint, Frozen,
     ListFilter,
 };
-use shoal_model::ContainerId;
 use shoal_model::error::chain;
 use shoal_model::node::{DiskRemedy, DiskShortage};
 use shoal_model::rank::Rank;
+use shoal_model::{ContainerId, Timestamp};
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// The error of a container that had to give way.
@@ -33,6 +35,8 @@ const REASON: &str =
     "stopped because it was filling the disk of its node, whose last room is kept for data";
 /// A shim thaws its container after this long, whatever becomes of the daemon.
 const HOLD_MAX: Duration = Duration::from_secs(30);
+/// The same for a container that has not been measured.
+const BRAKE_MAX: Duration = Duration::from_secs(2);
 /// How long a container that is starting, or is inside of a long write, has to stand still.
 const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a writer waits for the removal of caches and old releases.
@@ -86,9 +90,32 @@ impl Guard {
             }
             let all = self.containers().await;
             if self.is_below(alarm, 2) && self.has_data(&all) {
-                self.respond(alarm, all, &mut baselines).await;
+                tokio::select! {
+                    () = self.respond(alarm, all, &mut baselines) => {}
+                    () = self.brake(alarms.clone()) => {}
+                }
             }
         }
+    }
+
+    /// Holds up newcomers if the disk goes on filling fast during a response, which knows only
+    /// those that grew before it. Close to the end it holds up all without data. Never returns.
+    async fn brake(&self, mut alarms: watch::Receiver<Option<Alarm>>) {
+        let mut holds = JoinSet::new();
+        while alarms.changed().await.is_ok() {
+            let Some(Alarm { level, is_fast: true, .. }) = *alarms.borrow_and_update() else {
+                continue;
+            };
+            let now = Timestamp::from(SystemTime::now());
+            for info in self.containers().await {
+                let is_new = info.state.started_at.is_none_or(|at| now.since(at) < LATELY);
+                if may_stop(info.rank()) && (is_new || level.free < level.floor / 2) {
+                    let engine = self.engine.clone();
+                    holds.spawn(async move { engine.hold_up(info.id, BRAKE_MAX).await }.boxed());
+                }
+            }
+        }
+        std::future::pending::<()>().await;
     }
 
     async fn respond(&self, alarm: Alarm, all: Vec<Arc<ContainerInfo>>, baselines: &mut Baselines) {
@@ -129,9 +156,16 @@ impl Guard {
             .filter(|it| it.is_whole)
             .map(|it| (it.info.id, [it.suspect.files, it.suspect.log].map(start)))
             .collect();
-        for at in found {
+        // Equals give way together, or the others would take the room that the first one frees.
+        let turn = |at: usize| (suspects[at].remedy(), suspects[at].rank);
+        let groups: Vec<&[usize]> = found.chunk_by(|a, b| turn(*a) == turn(*b)).collect();
+        for group in groups {
             if self.is_below(alarm, 2) {
-                self.apply(&running[at].info, suspects[at].remedy()).await;
+                let each: Vec<_> = group
+                    .iter()
+                    .map(|at| self.apply(&running[*at].info, suspects[*at].remedy()))
+                    .collect();
+                join_all(each).await;
             }
         }
     }

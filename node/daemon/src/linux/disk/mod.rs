@@ -77,8 +77,8 @@ impl DiskWatch {
     /// Runs until it is dropped.
     pub(crate) async fn run(self, engine: EngineHandle, spread: Spread) {
         if self.min_free_percent > 0 {
-            let guard = Guard::new(engine, spread.clone(), self.named.clone());
-            tokio::join!(guard.run(), self.keep_clean(&spread), self.keep_reserve());
+            let guard = Guard::new(engine.clone(), spread.clone(), self.named.clone());
+            tokio::join!(guard.run(), self.keep_clean(&engine, &spread), self.keep_reserve());
         }
     }
 
@@ -94,10 +94,11 @@ impl DiskWatch {
         }
     }
 
-    async fn keep_clean(&self, spread: &Spread) {
+    async fn keep_clean(&self, engine: &EngineHandle, spread: &Spread) {
         let mut clean_at = Instant::now();
         let mut backoff = shoal_backoff::Backoff::new(WATCH_PERIOD, CLEAN_PERIOD);
         loop {
+            self.named.forget_removed(engine).await;
             let is_short = self.look().await.is_some();
             let is_small = || {
                 shoal_history::usage::disk_space(&self.data_root)

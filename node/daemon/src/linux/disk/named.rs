@@ -1,7 +1,7 @@
 //! Remembers who has filled the disk, for the conditions of the node.
 
 use parking_lot::Mutex;
-use shoal_engine::ContainerInfo;
+use shoal_engine::{ContainerInfo, EngineHandle};
 use shoal_model::event::SERVICE_NAME_LABEL;
 use shoal_model::node::{DiskFiller, DiskRemedy};
 use shoal_model::rank::Rank;
@@ -32,6 +32,15 @@ impl NamedFillers {
         if all.len() > DiskFiller::NAMED_MAX {
             let oldest = all.values().min().copied();
             all.retain(|_, at| Some(*at) != oldest);
+        }
+    }
+
+    /// Forgets the plain containers that have been removed.
+    pub(super) async fn forget_removed(&self, engine: &EngineHandle) {
+        for filler in self.list() {
+            if !filler.is_service && engine.resolve(&filler.name).await.is_err() {
+                self.0.lock().remove(&filler);
+            }
         }
     }
 
