@@ -348,7 +348,19 @@ impl RpcReceiver {
     /// # Errors
     /// As [`RpcStream::recv`].
     pub async fn recv<T: DeserializeOwned>(&mut self) -> Result<Option<T>, StreamError> {
-        let Some(bytes) = self.wait_for_frame().await? else {
+        self.recv_noting(|| {}).await
+    }
+
+    /// As [`Self::recv`], and calls `on_part` whenever it has to read more of a frame that has
+    /// begun to arrive.
+    ///
+    /// # Errors
+    /// As [`RpcStream::recv`].
+    pub async fn recv_noting<T: DeserializeOwned>(
+        &mut self,
+        on_part: impl Fn() + Sync,
+    ) -> Result<Option<T>, StreamError> {
+        let Some(bytes) = self.wait_for_frame(&on_part).await? else {
             return Ok(None);
         };
         let frame = &self.buffer[..bytes];
@@ -373,13 +385,19 @@ impl RpcReceiver {
     }
 
     /// Reads until the buffer begins with a whole frame, and returns its size.
-    async fn wait_for_frame(&mut self) -> Result<Option<usize>, StreamError> {
+    async fn wait_for_frame(
+        &mut self,
+        on_part: &(dyn Fn() + Sync),
+    ) -> Result<Option<usize>, StreamError> {
         loop {
             if let Some(bytes) = self.open_frame()? {
                 return Ok(Some(bytes));
             }
             // The buffer grows with the data received, never with a length field's claim.
             let arrived = self.buffer.len();
+            if arrived > 0 {
+                on_part();
+            }
             self.buffer.reserve(arrived.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
             let deadline = self.limits.as_mut().and_then(|limits| limits.deadline(arrived > 0));
             let read = self.read.read_buf(&mut self.buffer);

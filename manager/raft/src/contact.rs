@@ -14,12 +14,17 @@ use tokio::time::Instant;
 /// A shorter silence is not worth a line.
 const LOST_AFTER: Duration = Duration::from_secs(1);
 
+/// A long message counts as arriving for this long after each of its packets.
+const ARRIVING_FOR: Duration = Duration::from_millis(400);
+
 /// The members that have not answered since they were last called.
 #[derive(Clone, Default)]
 pub(crate) struct Contacts {
     silent: Arc<Mutex<BTreeMap<RaftNodeId, Silence>>>,
     /// When a leader's message was last accepted.
     followed_at: Arc<Mutex<Option<Instant>>>,
+    /// When a part of a long message of the leader last arrived.
+    part_arrived_at: Arc<Mutex<Option<Instant>>>,
     acknowledged: Arc<Mutex<BTreeMap<RaftNodeId, Acknowledged>>>,
 }
 
@@ -93,6 +98,16 @@ impl Contacts {
         self.answered(leader);
         self.lock().clear();
         *self.followed_at.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn part_arrived(&self) {
+        *self.part_arrived_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether a long message of the leader is arriving. That shows it to be alive, even if its
+    /// heartbeats are queued behind the message's packets.
+    pub(crate) fn is_leader_sending(&self) -> bool {
+        self.part_arrived_at.lock().is_some_and(|at| at.elapsed() < ARRIVING_FOR)
     }
 
     pub(crate) fn leader_silence(&self) -> Option<Duration> {

@@ -346,6 +346,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
+        if self.network.contacts.is_leader_sending() {
+            return Err(unreachable("the leader is still sending"));
+        }
         self.ask_for_vote(Method::RaftPreVote, rpc).await
     }
 
@@ -475,7 +478,7 @@ where
                 return Ok(Some(Ok(matching)));
             }
             let oldest = self.under_way.front();
-            let limit = self.limit + travel_time(oldest.map_or(0, |sent| sent.bytes));
+            let limit = self.limit_for(oldest.map_or(0, |sent| sent.bytes));
             let deadline = oldest.map(|sent| sent.at.max(self.answered_at) + limit);
             let may_send = self.under_way.len() < PIPELINE_DEPTH;
             let held_until = self.held.as_ref().map(|held| held.until);
@@ -496,6 +499,12 @@ where
                 else => return Ok(None),
             }
         }
+    }
+
+    /// The time for entries of this size. The copies for all members share the leader's link.
+    fn limit_for(&self, bytes: usize) -> Duration {
+        let copies = self.client.network.book.count().saturating_sub(1).max(1);
+        self.limit + travel_time(bytes * copies)
     }
 
     /// Sends a request, or holds it back if it only carries the commit index, which the next one
@@ -529,6 +538,8 @@ where
     ) -> Result<(), RpcFailure> {
         let (bytes, vote) = (command_bytes(&request), request.vote);
         let request = append_request(&request);
+        let bytes_ahead: usize = self.under_way.iter().map(|sent| sent.bytes).sum();
+        let limit = self.limit_for(bytes_ahead + bytes);
         let (sender, _) = match &mut self.stream {
             Some(stream) => stream,
             stream @ None => {
@@ -538,8 +549,6 @@ where
                 stream.insert(opened)
             }
         };
-        let bytes_ahead: usize = self.under_way.iter().map(|sent| sent.bytes).sum();
-        let limit = self.limit + travel_time(bytes_ahead + bytes);
         timeout(limit, sender.send(&request))
             .await
             .map_err(|_| timed_out("sending entries", limit))?

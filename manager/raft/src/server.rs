@@ -124,22 +124,25 @@ impl Server {
         mut sender: RpcSender,
         receiver: RpcReceiver,
     ) -> Result<(), ServeError> {
-        let requests = stream::unfold(receiver, |mut receiver| async move {
-            match receiver.recv::<AppendRequest>().await {
-                Ok(Some(request)) => match append_request(request) {
-                    Ok(request) => Some((request, receiver)),
+        let requests =
+            stream::unfold((receiver, self.clone()), move |(mut receiver, server)| async move {
+                let received =
+                    receiver.recv_noting::<AppendRequest>(|| server.part_arrived(from)).await;
+                match received {
+                    Ok(Some(request)) => match append_request(request) {
+                        Ok(request) => Some((request, (receiver, server))),
+                        Err(err) => {
+                            tracing::warn!(%err, "a Raft member sent entries that can't be read");
+                            None
+                        }
+                    },
+                    Ok(None) => None,
                     Err(err) => {
-                        tracing::warn!(%err, "a Raft member sent entries that can't be read");
+                        tracing::debug!(%err, "an append stream ended");
                         None
                     }
-                },
-                Ok(None) => None,
-                Err(err) => {
-                    tracing::debug!(%err, "an append stream ended");
-                    None
                 }
-            }
-        });
+            });
         let answers = self.raft.stream_append(requests);
         let mut answers = std::pin::pin!(answers);
         while let Some(answer) = answers.next().await {
@@ -156,6 +159,13 @@ impl Server {
             }
         }
         Ok(())
+    }
+
+    fn part_arrived(&self, from: RaftNodeId) {
+        let leader = self.raft.metrics().borrow_watched().current_leader;
+        if leader == Some(from) {
+            self.contacts.part_arrived();
+        }
     }
 
     async fn vote(
@@ -181,18 +191,19 @@ impl Server {
         let answer = answer.map_err(|err| ServeError::Stopped(err.to_string()))?;
         let reply = VoteReply {
             vote: (&answer.vote).into(),
-            granted: answer.vote_granted && !(method == Method::RaftPreVote && self.still_leads()),
+            granted: answer.vote_granted && !(method == Method::RaftPreVote && self.has_leader()),
             last: wire::log_id_to_wire(answer.last_log_id.as_ref()),
         };
         sender.send(&reply).await?;
         Ok(sender.finish().await?)
     }
 
-    /// Whether this member leads, and has no reason yet to support an election. The library goes by
-    /// the leader's lease, which lapses between two answers of a distant majority.
-    fn still_leads(&self) -> bool {
+    /// Whether this member leads or hears its leader, and so supports no election. The library goes
+    /// by the leader's lease alone, which lapses on a long or narrow link.
+    fn has_leader(&self) -> bool {
         let silence = majority_silence(&self.raft.metrics().borrow_watched());
         silence.is_some_and(|silence| silence < STEP_DOWN_PATIENCE)
+            || self.contacts.is_leader_sending()
     }
 
     /// The vote of the leader that this member follows, if `candidate` stands for the very next
