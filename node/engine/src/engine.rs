@@ -112,6 +112,7 @@ impl Engine {
 
     async fn recover(&self) -> Result<()> {
         shoal_spawn::spawn(crate::container::kills::watch_machine(Arc::downgrade(&self.env)));
+        shoal_spawn::spawn(crate::container::relief::watch(self.supervisor.clone()));
         let mut found = recover::recover(&self.env).await?;
         // A container is younger than those it depends on, so they are waiting to start when it
         // looks at them.

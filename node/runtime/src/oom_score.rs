@@ -43,6 +43,11 @@ pub(crate) fn read(pid: i32) -> Option<i32> {
     fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).ok()?.trim().parse().ok()
 }
 
+/// The sum by which the kernel compares this process with others.
+pub(crate) fn sum(pid: i32) -> Option<u32> {
+    fs::read_to_string(format!("/proc/{pid}/oom_score")).ok()?.trim().parse().ok()
+}
+
 fn own() -> i32 {
     read(std::process::id().cast_signed()).unwrap_or(0)
 }

@@ -68,6 +68,7 @@ the_kill_of_a_child_is_reported() {
     soon has 'a process of service' status
     has 'its limit of 32 MiB was reached' status
     has '--limit-memory SIZE parent' explain parent
+    has 'its limit was reached' shoal events --since 1 --until "$(this_moment)" --filter event=oom
     is "$parent" task_of parent
     shoal svc rm parent
 }

@@ -5,7 +5,7 @@ use super::env::Env;
 use super::exec_table::Execs;
 use super::health::{self, GetProbeSite, ProbeDone, ProbeSite};
 use super::kept_exec::ExecDir;
-use super::kills::{KillWatch, Killed};
+use super::kills::{GiveWay, KillWatch, Killed};
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::restart::{self, RestartDelay};
 use super::start::{self, Ended, Started};
@@ -288,8 +288,12 @@ impl ContainerActor {
             Some(counts) => counts.shortage_since(known)?,
             None => Shortage::by_limit(self.record.config.host.resources.memory_bytes),
         };
-        self.stored.last_kill = Some((MemoryKill { at, shortage }, counts.unwrap_or(known)));
-        Some(self.event("oom").with(Shortage::ATTRIBUTE, shortage.as_str()))
+        Some(self.record_kill(MemoryKill { at, shortage }, counts.unwrap_or(known)))
+    }
+
+    fn record_kill(&mut self, kill: MemoryKill, counts: KillCounts) -> Event {
+        self.stored.last_kill = Some((kill, counts));
+        self.event("oom").with(Shortage::ATTRIBUTE, kill.shortage.as_str())
     }
 
     fn lost(&self, err: &ShimError) -> Ended {
@@ -337,7 +341,7 @@ impl ContainerActor {
             health.status = HealthStatus::Unhealthy;
         }
         self.stored.exit_code = ended.code;
-        self.stored.oom_killed = ended.oom_killed;
+        self.stored.oom_killed = ended.oom_killed || self.stored.last_kill.is_some();
         // A server that exits with 0 because it was asked to has not completed any work.
         let has_obeyed =
             self.record.config.runs_once && self.stored.stopped_by_user && ended.code == 0;
@@ -593,6 +597,23 @@ impl Handler<Killed> for ContainerActor {
             self.publish_with(vec![event], ctx);
             // If this fails, the next daemon only reports the kill once more.
             ctx.wait(self.save(Durability::Cached).into_actor(self).map(|_, _, _| ()));
+        }
+    }
+}
+
+impl Handler<GiveWay> for ContainerActor {
+    type Result = ();
+
+    fn handle(&mut self, GiveWay { pid }: GiveWay, ctx: &mut Self::Context) {
+        use nix::sys::signal::{Signal, kill};
+        // The time is taken first, so that it is not later than the exit which follows.
+        let killed = MemoryKill { at: crate::clock::now(), shortage: Shortage::Server };
+        if self.state.run().is_some()
+            && kill(nix::unistd::Pid::from_raw(pid), Signal::SIGKILL).is_ok()
+        {
+            tracing::warn!(container_id = %self.record.id, pid, "killed a process for lack of memory");
+            let event = self.record_kill(killed, self.stored.kill_counts());
+            self.publish_with(vec![event], ctx);
         }
     }
 }

@@ -20,6 +20,12 @@ pub(super) struct Killed {
 }
 message!(Killed => ());
 
+/// Kills this process of the container, because the server is full.
+pub(super) struct GiveWay {
+    pub(super) pid: i32,
+}
+message!(GiveWay => ());
+
 /// Follows one run of a container.
 pub(super) struct KillWatch {
     pub(super) dir: ContainerDir,

@@ -24,6 +24,7 @@ mod quarantine;
 mod ranking;
 pub(crate) mod record;
 pub(crate) mod recover;
+pub(crate) mod relief;
 mod removal;
 mod restart;
 mod salvage;

@@ -61,13 +61,16 @@ impl Groups {
     pub fn score_processes(&self, score: i32) {
         // The second round finds the children that were forked during the first.
         for _ in 0..2 {
-            let listed = read_text(&self.file("memory", "cgroup.procs"));
-            let pids = listed.lines().filter_map(|line| line.parse::<i32>().ok());
-            for pid in pids.filter(|pid| oom_score::read(*pid) == Some(0)) {
+            for pid in self.pids().into_iter().filter(|pid| oom_score::read(*pid) == Some(0)) {
                 // The process may have ended by now.
                 drop(oom_score::set(pid, score));
             }
         }
+    }
+
+    pub(super) fn pids(&self) -> Vec<i32> {
+        let listed = read_text(&self.file("memory", "cgroup.procs"));
+        listed.lines().filter_map(|line| line.parse().ok()).filter(|pid: &i32| *pid > 0).collect()
     }
 
     pub(super) const fn is_v2(&self) -> bool {

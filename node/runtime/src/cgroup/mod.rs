@@ -10,6 +10,7 @@ mod groups;
 mod kills;
 mod meter;
 mod node;
+mod thrashing;
 mod v1;
 mod v2;
 
@@ -18,6 +19,7 @@ pub use groups::Groups;
 pub use kills::{KillCounter, KillCounts, kills_on_machine};
 pub use meter::{Counters, read_counters};
 pub use node::{Memory, NodeGroup};
+pub use thrashing::{Thrashing, memory_stall};
 
 use crate::Stats;
 use files::{make_dir, open_dir, write};

@@ -142,20 +142,25 @@ impl NodeGroup {
 }
 
 impl Memory {
-    fn parse(meminfo: &str) -> Self {
-        let bytes = |key: &str| {
-            let line = meminfo.lines().find_map(|line| line.strip_prefix(key));
-            let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-            kib.unwrap_or(0) << 10
-        };
+    pub(super) fn parse(meminfo: &str) -> Self {
+        let bytes = |key: &str| meminfo_bytes(meminfo, key);
         Self { total_bytes: bytes("MemTotal:"), available_bytes: bytes("MemAvailable:") }
+    }
+
+    pub(super) fn margin_bytes(self) -> u64 {
+        (self.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX)
     }
 
     /// The limit for builds that have `held_bytes` now.
     fn for_builds(self, held_bytes: u64) -> u64 {
-        let margin = (self.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX);
-        (held_bytes + self.available_bytes).saturating_sub(margin).max(BUILD_BYTES_MIN)
+        (held_bytes + self.available_bytes).saturating_sub(self.margin_bytes()).max(BUILD_BYTES_MIN)
     }
+}
+
+pub(super) fn meminfo_bytes(meminfo: &str, key: &str) -> u64 {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(key));
+    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+    kib.unwrap_or(0) << 10
 }
 
 #[cfg(test)]

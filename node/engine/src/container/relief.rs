@@ -1,0 +1,59 @@
+//! Ends the [`Thrashing`] of the machine, with the kill that the kernel would make minutes later.
+//! By then the node would have lost its lease, and its database would have been fenced.
+//!
+//! It never kills in a task with data, in a plain container, or where a spec has a negative score.
+
+use super::kills::GiveWay;
+use super::record::ContainerDir;
+use super::supervisor::{All, Supervisor};
+use crate::info::ContainerInfo;
+use actix::Addr;
+use shoal_model::rank::Rank;
+use shoal_runtime::{Bundle, Groups, Thrashing, memory_stall};
+use std::time::{Duration, Instant};
+
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const REQUEST_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Runs for as long as the engine does, if the kernel measures stalls.
+pub(crate) async fn watch(supervisor: Addr<Supervisor>) {
+    let mut last = (memory_stall(), Instant::now());
+    while supervisor.connected() {
+        shoal_spawn::beat::pause(LOOK_PERIOD).await;
+        let (before, since) = std::mem::replace(&mut last, (memory_stall(), Instant::now()));
+        let Some((now, before)) = last.0.zip(before) else { continue };
+        let span = since.elapsed().max(LOOK_PERIOD);
+        if let Some(thrashing) = Thrashing::detect(now.saturating_sub(before), span)
+            && relieve(&supervisor, thrashing).await.is_some()
+        {
+            // The process takes a moment to free its memory, and that must not cost a second one.
+            tokio::time::sleep(LOOK_PERIOD).await;
+            last = (memory_stall(), Instant::now());
+        }
+    }
+}
+
+/// `None` if nobody has to give way.
+async fn relieve(supervisor: &Addr<Supervisor>, thrashing: Thrashing) -> Option<()> {
+    let entries = supervisor.send(All).await.ok()?;
+    let infos: Vec<_> = entries.iter().map(|entry| entry.info()).collect();
+    let choice = shoal_spawn::spawn_blocking(move || {
+        let numbered = infos.iter().enumerate();
+        let candidates: Vec<_> =
+            numbered.filter_map(|(index, info)| Some((index, candidate(info)?))).collect();
+        thrashing.victim(&candidates)
+    });
+    let (index, pid) = choice.await.ok()??;
+    // A request that has timed out is dropped, so no actor gets a pid that is long out of date.
+    let request = entries.get(index)?.address.send(GiveWay { pid });
+    tokio::time::timeout(REQUEST_WAIT_MAX, request).await.ok()?.ok()
+}
+
+fn candidate(info: &ContainerInfo) -> Option<Groups> {
+    let gives_way = info.rank()? < Rank::WithData && info.config.host.oom_score_adj >= 0;
+    if !gives_way || !info.state.status.is_running() {
+        return None;
+    }
+    let dir = ContainerDir::at(info.upper_dir.parent()?.to_owned());
+    Bundle::new(dir.bundle()).read_cgroups().ok().map(Groups::new)
+}

@@ -1,0 +1,89 @@
+//! Tells when the machine is out of memory and the kernel has not admitted it yet.
+//!
+//! The kernel kills only when it can reclaim nothing at all. Before that it drops the code of the
+//! running programs and reads it back, over and over, and nothing answers for minutes.
+
+use super::files::read_text;
+use super::groups::Groups;
+use super::meter::read_counters;
+use super::node::{Memory, meminfo_bytes};
+use crate::oom_score;
+use shoal_model::rank::Rank;
+use std::path::Path;
+use std::time::Duration;
+
+/// Programs have waited for memory during at least this part of the time. A database that only
+/// recycles its cache on a slow disk has been seen to reach two fifths.
+const STALL_DIVISOR: u32 = 2;
+
+/// A machine whose programs wait for memory, with next to none left in its cache or its swap.
+#[derive(Debug, Clone, Copy)]
+pub struct Thrashing {
+    /// A smaller container is not worth a kill.
+    helpful_bytes_min: u64,
+}
+
+/// How long programs have waited for memory since the boot. `None` if the kernel does not tell.
+pub fn memory_stall() -> Option<Duration> {
+    let text = read_text(Path::new("/proc/pressure/memory"));
+    let (_, micros) = text.lines().next()?.split_once("total=")?;
+    micros.parse().ok().map(Duration::from_micros)
+}
+
+impl Thrashing {
+    /// Judges a `span` of time in which [`memory_stall`] has grown by `stall`.
+    pub fn detect(stall: Duration, span: Duration) -> Option<Self> {
+        Self::judge(stall, span, || read_text(Path::new("/proc/meminfo")))
+    }
+
+    /// The process of these containers that the kernel would kill first, with its container's key.
+    /// `None` if it would prefer one of a database, a plain container or the machine. This blocks.
+    pub fn victim<K: Copy>(self, containers: &[(K, Groups)]) -> Option<(K, i32)> {
+        let helping = containers.iter().filter(|(_, groups)| {
+            read_counters(&groups.0)
+                .is_some_and(|it| it.needed_memory_bytes >= self.helpful_bytes_min)
+        });
+        let processes =
+            helping.flat_map(|(key, groups)| groups.pids().into_iter().map(move |pid| (*key, pid)));
+        let (key, pid) = processes.max_by_key(|(_, pid)| oom_score::sum(*pid))?;
+        let (sum, spared_max) = (oom_score::sum(pid)?, oom_score::of(Rank::WithData).max(0));
+        let entries = std::fs::read_dir("/proc").ok()?.flatten();
+        let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+        let mut ahead = all.filter(|other| *other != pid && oom_score::sum(*other) > Some(sum));
+        ahead.all(|other| oom_score::read(other) > Some(spared_max)).then_some((key, pid))
+    }
+
+    fn judge(stall: Duration, span: Duration, meminfo: impl FnOnce() -> String) -> Option<Self> {
+        let meminfo = (stall > span / STALL_DIVISOR).then(meminfo)?;
+        let memory = Memory::parse(&meminfo);
+        // The code that is being read back counts as available, so that number never reaches zero.
+        let margin = memory.margin_bytes();
+        let left_bytes = memory.available_bytes + meminfo_bytes(&meminfo, "SwapFree:");
+        (left_bytes < margin).then_some(Self { helpful_bytes_min: margin / 2 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_full_machine_nor_a_slow_one_is_thrashing_unless_it_is_both() {
+        for (stall_ms, available_kib, swap_kib, expected) in [
+            (990, 45_000, 0, true),
+            (400, 9_000, 0, false),
+            (900, 200_000, 0, false),
+            (900, 9_000, 500_000, false),
+        ] {
+            let text = format!(
+                "MemTotal: 1000000 kB\nMemAvailable: {available_kib} kB\nSwapFree: {swap_kib} kB"
+            );
+            let [stall, span] = [stall_ms, 1_000].map(Duration::from_millis);
+            assert_eq!(
+                Thrashing::judge(stall, span, || text.clone()).is_some(),
+                expected,
+                "{text}"
+            );
+        }
+    }
+}
