@@ -51,3 +51,9 @@ for loss in 'it is the only server' 'site shop.test goes down' 'service shop_web
   has "$loss" shoal node what-if manager1
 done
 has 'site shop.test will be AWAY' shoal machine reboot --plan manager1
+
+# The autoscaler adds no replica for which there is no room.
+shoal svc update --autoscale 1-3 --autoscale-cpu 1% --autoscale-warm-up 1s shop_web
+docker exec -d "$(containers shop_web)" sh -c 'while :; do seq 50000; sleep 0.1; done >/dev/null'
+soon has 'no node has the free memory' shoal svc explain shop_web
+is 1 lines containers shop_web
