@@ -66,7 +66,9 @@ impl Project<'_> {
         let paths = secrets.filter_map(|(_, secret)| secret.get("file")?.path().ok());
         let targets = self.root.get(TARGETS).map(Node::children).unwrap_or_default();
         let of_targets = targets.into_iter().filter_map(|it| it.get("env_file")?.path().ok());
-        paths.chain(of_targets).chain(self.env_paths.iter().cloned()).collect()
+        // If another file takes the place of `.env`, that one has the values of another stack.
+        let usual = self.root.source.dir.join(".env");
+        paths.chain(of_targets).chain([usual]).chain(self.env_paths.iter().cloned()).collect()
     }
 
     /// The warnings so far, each beginning with `FILE:LINE`. The conversion adds its own.

@@ -106,6 +106,22 @@ fn a_secret_keeps_the_places_of_its_variables_without_a_value() {
     assert_eq!(Vec::from_iter(pieces), expected);
 }
 
+#[test]
+fn the_usual_env_file_stays_private_when_another_takes_its_place() {
+    let input = Input {
+        dir: "/app".into(),
+        files: &["compose.yaml".into()],
+        env_files: &[".env.staging".into()],
+        profiles: &[],
+        variables: BTreeMap::new(),
+        interpolate: true,
+        read: &|_| Ok(b"services: {}".to_vec()),
+        check_link: &|_, _| Ok(()),
+    };
+    let private = crate::load(&input).unwrap().private_files();
+    assert!(private.contains(Path::new("/app/.env")), "{private:?}");
+}
+
 /// The stack, and what the cluster answers afterwards.
 fn first_deployment(environment: &[(&str, &str)]) -> (Stack, StackVariables) {
     let mut cluster = StackVariables { available: true, ..Default::default() };

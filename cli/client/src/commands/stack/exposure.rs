@@ -62,6 +62,13 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
     (ContextFilter { checkout, left_out, omits_git }, notes)
 }
 
+/// Whether the path is a private file, or a folder with nothing else in it.
+fn is_private(path: &Path, loaded: &Loaded) -> bool {
+    let files = &loaded.private_files;
+    files.contains(path)
+        || path.read_dir().is_ok_and(|all| all.flatten().all(|it| files.contains(&it.path())))
+}
+
 /// Such files may be the results of the user's own build step, so they are sent. The note leaves
 /// out those that are among the `words` of the Dockerfile.
 fn ignored_by_git(context: &LocalContext, loaded: &Loaded, words: &[&str]) -> Option<String> {
@@ -71,7 +78,7 @@ fn ignored_by_git(context: &LocalContext, loaded: &Loaded, words: &[&str]) -> Op
         !words.contains(name)
             && *name != "."
             && !is_bookkeeping(Path::new(name))
-            && !loaded.private_files.contains(&context.dir.join(name))
+            && !is_private(&context.dir.join(name), loaded)
             && !context.rules.excludes(name.as_bytes()).unwrap_or(false)
     };
     let names = listing.split_terminator('\0').map(|name| name.trim_end_matches('/'));
