@@ -8,7 +8,8 @@ use crate::commands::build_parts::query;
 use shoal_wire::docker::image::{ImageInspect, ImageSummary};
 use shoal_wire::v1::build_plan::BuildPlan;
 
-/// Whether the plan's other nodes have each image that the build may use, and that no registry has.
+/// Whether the plan's other nodes have each of the manager's images that the build may use. A
+/// digest does not prove that a registry has an image, since a pin or an archive gives one too.
 /// `coming` are the names that this deployment is about to build. In doubt the answer is no.
 pub(super) async fn are_on_builders(
     client: &Client,
@@ -23,10 +24,9 @@ pub(super) async fn are_on_builders(
     let Ok((_, _, dockerfile)) = read_dockerfile(args) else { return false };
     let settings = [args.build_arg.join(" "), args.build_context.join(" ")].join(" ");
     let text = format!("{} {settings}", String::from_utf8_lossy(&dockerfile));
-    let Ok(mut images) = client.get(&["images", "json"]).json::<Vec<ImageSummary>>().await else {
+    let Ok(images) = client.get(&["images", "json"]).json::<Vec<ImageSummary>>().await else {
         return false;
     };
-    images.retain(|image| image.repo_digests.is_empty());
     for image in &images {
         for tag in image.repo_tags.iter().filter(|tag| mentions(&text, tag)).collect::<Vec<_>>() {
             for node in &nodes {

@@ -41,6 +41,9 @@ pub(super) struct DueBuild {
     pub(super) images: Vec<String>,
     pub(super) build: Build,
     plan: BuildPlan,
+    /// If the plan moves the build away for lack of memory: the one that does not. That is only an
+    /// estimate, and must not make a build fail.
+    fallback: Option<BuildPlan>,
     /// The platforms of the result, also if the plan leaves them to the manager.
     platforms: BTreeSet<String>,
     pub(super) sources: Sources,
@@ -83,6 +86,7 @@ pub(super) async fn due(
                     images: vec![image],
                     build: wanted.clone(),
                     plan: BuildPlan::default(),
+                    fallback: None,
                     platforms: BTreeSet::new(),
                     sources: Sources::default(),
                 });
@@ -108,9 +112,18 @@ async fn add_plans(client: &Client, due: &mut [DueBuild], loaded: &Loaded) -> Re
     let (first_plans, manager) =
         tokio::try_join!(plans(client, all), client.get(&["version"]).json::<Version>())?;
     for (build, mut plan) in due.iter_mut().zip(first_plans) {
-        if !base_images::are_on_builders(client, &arguments(&build.build), &plan, &coming).await {
+        let elsewhere = |plan: &BuildPlan| plan.parts.iter().filter(|it| it.node.is_some()).count();
+        if elsewhere(&plan) > 0 {
             let staying = WantedBuild { may_move: false, ..wanted(build, services) };
-            plan = plans(client, vec![staying]).await?.pop().unwrap_or_default();
+            let staying = plans(client, vec![staying]).await?.pop().unwrap_or_default();
+            let args = arguments(&build.build);
+            if elsewhere(&staying) < elsewhere(&plan)
+                && base_images::are_on_builders(client, &args, &plan, &coming).await
+            {
+                build.fallback = Some(staying);
+            } else {
+                plan = staying;
+            }
         }
         for warning in &plan.warnings {
             warn(format!("image {}: {warning}", build.images.join(", ")));
@@ -249,30 +262,52 @@ pub(super) async fn run(
     let earlier =
         future::join_all(due.iter().map(|due| earlier_result(client, due, present))).await;
     let mut logs = String::new();
+    for (build, earlier) in due.iter().zip(earlier) {
+        let share = BUILD_LOG_BYTES_MAX / due.len();
+        let outcome = run_one(client, args, build, &build.plan, earlier, share).await;
+        logs += &match (outcome, &build.fallback) {
+            (Err(error @ CliError::Refused(_)), Some(plan)) => {
+                warn(format!("{error}\nThat may be due to its node, so the manager tries too"));
+                run_one(client, args, build, plan, None, share).await?
+            }
+            (outcome, _) => outcome?,
+        };
+    }
+    Ok(logs)
+}
+
+/// Runs one build as `plan` says, and returns the end of its log.
+async fn run_one(
+    client: &Client,
+    args: &DeployArgs,
+    due: &DueBuild,
+    plan: &BuildPlan,
+    earlier: Option<String>,
+    log_bytes_max: usize,
+) -> Result<String> {
+    let DueBuild { place, images, build, sources, .. } = due;
+    let mut logs = String::new();
     let asks_for_log = variable("BUILDKIT_PROGRESS").is_some_and(|style| style == "plain");
     let is_verbose = args.verbose || (asks_for_log && !args.wait.quiet);
-    for (DueBuild { place, images, build, plan, sources, .. }, earlier) in due.iter().zip(earlier) {
-        let names = images.join(", ");
-        let mut arguments = arguments(build);
-        arguments.filter.clone_from(&sources.filter);
-        arguments.cache_from.extend(earlier);
-        if !plan.parts.is_empty() {
-            arguments.platform = plan.parts.iter().map(|part| part.platform.clone()).collect();
-        }
-        let parts = Parts::new(client, &arguments, plan);
-        let mut ids = Vec::new();
-        for part in &parts.list {
-            let title =
-                part.title.as_ref().map(|title| format!(" for {title}")).unwrap_or_default();
-            let heading = format!("Building image {names}{title}\n");
-            print(&heading)?;
-            let mut watcher = Watcher::new(build, is_verbose, args.wait.quiet);
-            let outcome =
-                build_observed(&part.client, &part.args, &mut |message| watcher.hear(message))
-                    .await;
-            let seconds = watcher.start.elapsed().as_secs_f64();
-            let log = watcher.end();
-            ids.push(outcome.map_err(|error| {
+    let names = images.join(", ");
+    let mut arguments = arguments(build);
+    arguments.filter.clone_from(&sources.filter);
+    arguments.cache_from.extend(earlier);
+    if !plan.parts.is_empty() {
+        arguments.platform = plan.parts.iter().map(|part| part.platform.clone()).collect();
+    }
+    let parts = Parts::new(client, &arguments, plan);
+    let mut ids = Vec::new();
+    for part in &parts.list {
+        let title = part.title.as_ref().map(|title| format!(" for {title}")).unwrap_or_default();
+        let heading = format!("Building image {names}{title}\n");
+        print(&heading)?;
+        let mut watcher = Watcher::new(build, is_verbose, args.wait.quiet);
+        let outcome =
+            build_observed(&part.client, &part.args, &mut |message| watcher.hear(message)).await;
+        let seconds = watcher.start.elapsed().as_secs_f64();
+        let log = watcher.end();
+        ids.push(outcome.map_err(|error| {
                 if !is_verbose {
                     eprint!("{}", log.whole());
                 }
@@ -288,16 +323,15 @@ pub(super) async fn run(
                 }
                 failed(place, &names, &why)
             })?);
-            if !args.wait.quiet {
-                eprintln!("Built in {seconds:.1}s");
-            }
-            let share = BUILD_LOG_BYTES_MAX / due.len() / parts.list.len();
-            logs += &heading;
-            logs += &log.tail(share.saturating_sub(heading.len()));
+        if !args.wait.quiet {
+            eprintln!("Built in {seconds:.1}s");
         }
-        let combined = parts.combine(client, ids).await;
-        combined.map_err(|error| failed(place, &names, &error.text().unwrap_or_default()))?;
+        let share = log_bytes_max / parts.list.len();
+        logs += &heading;
+        logs += &log.tail(share.saturating_sub(heading.len()));
     }
+    let combined = parts.combine(client, ids).await;
+    combined.map_err(|error| failed(place, &names, &error.text().unwrap_or_default()))?;
     Ok(logs)
 }
 
