@@ -2,7 +2,7 @@
 //! removed.
 
 use super::{Driver, Held, HeldState};
-use crate::repair::{End, ExitResponse, GOOD_RUN};
+use crate::repair::{End, ExitResponse, FILLED_DISK, GOOD_RUN, wait_after_filling};
 use crate::runs::{cause, describe};
 use crate::runtime::{Exit, RuntimeError};
 use shoal_model::task::{EXITS_KEPT_MAX, ExitRecord};
@@ -55,6 +55,10 @@ impl Driver {
             self.history.judge(&task.spec.restart, &end)
         };
         let wait = match verdict {
+            ExitResponse::Restart(wait) if exit.reason == FILLED_DISK && end.ran_for < GOOD_RUN => {
+                let earlier = self.status.exits.iter().filter(|it| it.reason == FILLED_DISK);
+                wait.max(wait_after_filling(earlier.count()))
+            }
             ExitResponse::Restart(wait) => wait,
             ExitResponse::End(_) => Duration::ZERO,
         };

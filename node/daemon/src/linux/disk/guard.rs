@@ -11,6 +11,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use nix::sys::statvfs::{fstatvfs, statvfs};
 use shoal_agent::images::Spread;
+use shoal_agent::repair::FILLED_DISK;
 use shoal_engine::info::MountPointKind;
 use shoal_engine::{
     ContainerInfo, ContainerStatus, DiskAmount, EngineHandle, FileUsage, Footprint, Frozen,
@@ -30,9 +31,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The error of a container that had to give way.
-const REASON: &str =
-    "stopped because it was filling the disk of its node, whose last room is kept for data";
 /// A shim thaws its container after this long, whatever becomes of the daemon.
 const HOLD_MAX: Duration = Duration::from_secs(30);
 /// The same for a container that has not been measured.
@@ -234,7 +232,7 @@ impl Guard {
                     .map(|err| chain(&err))
             }
             DiskRemedy::Stopped | DiskRemedy::FilesRemoved => {
-                self.engine.evict(info.id, REASON).await.err().map(|err| chain(&err))
+                self.engine.evict(info.id, FILLED_DISK).await.err().map(|err| chain(&err))
             }
         };
         match failure {
