@@ -328,13 +328,15 @@ impl<'a> Writer<'a> {
             self.credit_bytes = left;
             return Ok(());
         }
-        self.credit_bytes = WRITE_BACK_BYTES;
         if let (Some(open), Some(_)) = (&self.open, &self.to_sync) {
             start_write_back(&open.file);
         }
         let space = fstatvfs(&self.dir()?.fd)?;
         let reserve = self.limits.free_bytes_min;
-        let reason = if space.blocks_available().saturating_mul(space.fragment_size()) < reserve {
+        let free = space.blocks_available().saturating_mul(space.fragment_size());
+        let left = free.saturating_sub(bytes);
+        self.credit_bytes = WRITE_BACK_BYTES.min(left.saturating_sub(reserve));
+        let reason = if left < reserve {
             format!("less than {} MiB would stay free on the disk", reserve >> 20)
         } else if reserve > 0 && space.files() > 0 && space.files_available() < FREE_INODES_MIN {
             format!("fewer than {FREE_INODES_MIN} inodes would stay free on the disk")
