@@ -17,7 +17,7 @@ use shoal_model::{
 use shoal_rules::crashes::{self, Account, Crashes};
 use shoal_rules::judge::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures};
 use shoal_rules::memory_kills;
-use shoal_rules::orchestrator::{Obstacle, obstacle};
+use shoal_rules::orchestrator::{self, Obstacle, obstacle};
 use shoal_rules::task::serves;
 use shoal_rules::volumes::{failover, stranded};
 use shoal_rules::{Failure, platforms, progress};
@@ -248,6 +248,7 @@ fn explain_update(
     if !status.state.is_moving() {
         return None;
     }
+    let outlook = orchestrator::outlook(state, service);
     Some(match obstacle(state, service, now.into()) {
         Some(Obstacle::Stuck(task)) => {
             let TaskExplanation { name: task, reason, mut fix, .. } =
@@ -255,10 +256,10 @@ fn explain_update(
             if fix.is_empty() {
                 fix = crashes::see_logs(name);
             }
-            format!("the update is stuck on `{task}`: {reason}\n  to fix: {fix}{undo}")
+            format!("the update is stuck on `{task}`: {reason}\n  to fix: {fix}{undo}\n{outlook}")
         }
         Some(Obstacle::Starting(task)) => {
-            format!("the update is waiting for `{}` to start serving", task.name())
+            format!("the update is waiting for `{}` to start serving\n{outlook}", task.name())
         }
         Some(Obstacle::OnProbation(task)) => format!(
             "the update is waiting until `{}` has served for {:?} (--update-monitor)",

@@ -66,7 +66,7 @@ has 'a new build of myshop-web' shoal deploy --plan
 lacks 'myshop_web: no change' shoal deploy --plan
 deploy -m $'Say two\e[2J\nand more'
 # A busy machine may add the reasons for a slow start.
-test "$(grep -cv -e '^service `' -e '^the update ' -e '^so far ' -e '^myshop_web\.' -e '^  to fix' "$said")" -le 10
+test "$(grep -cv -e '^service `' -e '^the update ' -e '^so far ' -e '^without progress' -e '^myshop_web\.' -e '^  to fix' "$said")" -le 10
 no_match -e myshop_db -e $'\e' "$said"
 is "2 $first-dirty new code in bills, web" newest '{{.Version}} {{.Commit}} {{.Note}}'
 has 'From version 1 to 2: new code in bills, web' shoal stack diff myshop

@@ -2,13 +2,14 @@
 //! tasks.
 
 use crate::client::Client;
-use crate::commands::explain::{self, Explanation, Paragraph, harmless};
+use crate::commands::explain::{self, Explanation, Paragraph, TaskExplanation, harmless};
 use crate::commands::logs;
 use crate::error::Result;
 use crate::escaping::plain_output;
 use crate::render::human;
 use futures_util::StreamExt;
 use shoal_model::Timestamp;
+use shoal_wire::docker::task::Task;
 use shoal_wire::v1::progress::{Phase, Progress, TaskFailure};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,6 +19,8 @@ const FIRST_QUESTION_AFTER: Duration = Duration::from_secs(2);
 /// How long a service of a stack may wait without a word while none of its tasks has trouble, as
 /// for its monitor window.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A task that is still starting after this long has its log shown, which often has the cause.
+const SLOW_START: Duration = Duration::from_secs(15);
 /// Time between two questions for the reasons. A reason is shown once two answers in a row have it.
 const QUESTION_PERIOD: Duration = Duration::from_secs(1);
 /// How much of a failed task's log is shown.
@@ -41,6 +44,9 @@ pub(super) struct Reasons {
     failed_at: Option<Timestamp>,
     /// The failures that were printed, each as its error and the fact of its log.
     failures: BTreeSet<(String, String)>,
+    /// The id of a task that is starting, and when it was first seen so.
+    starting: Option<(String, Instant)>,
+    has_shown_slow_start: bool,
 }
 
 impl Reasons {
@@ -54,6 +60,8 @@ impl Reasons {
             has_looked: false,
             failed_at: None,
             failures: BTreeSet::new(),
+            starting: None,
+            has_shown_slow_start: false,
         }
     }
 
@@ -93,9 +101,23 @@ impl Reasons {
             }
         }
         if let Some(explanation) = explanation.filter(|_| is_waiting(progress)) {
+            let slow = self.slow_start(&explanation, Instant::now());
             news.push_str(&self.changes(explanation));
+            if let Some(task) = slow {
+                news.push_str(&describe_slow_start(client, &task).await);
+            }
         }
         news
+    }
+
+    /// The first task that has been starting for long. Nothing fails there, so no log would show.
+    fn slow_start(&mut self, explanation: &Explanation, now: Instant) -> Option<TaskExplanation> {
+        let task = explanation.tasks.iter().find(|task| task.state == "starting")?;
+        self.starting.take_if(|(id, _)| *id != task.task_id);
+        let since = self.starting.get_or_insert_with(|| (task.task_id.clone(), now)).1;
+        let is_due = !self.has_shown_slow_start && now.duration_since(since) >= SLOW_START;
+        self.has_shown_slow_start |= is_due;
+        is_due.then(|| task.clone())
     }
 
     /// The latest failure if it came since the last look, or before the first look but after the
@@ -149,15 +171,31 @@ fn is_waiting(progress: &Progress) -> bool {
 pub(super) async fn describe_failure(client: &Client, task: &TaskFailure) -> String {
     let mut log = Vec::new();
     // The error is worth showing with any part of the log, or none.
-    drop(tokio::time::timeout(LOG_WAIT_MAX, read_log(client, task, &mut log)).await);
-    failure_text(&task.error, &String::from_utf8_lossy(&log))
+    drop(
+        tokio::time::timeout(LOG_WAIT_MAX, read_log(client, &task.task_id, task.tty, &mut log))
+            .await,
+    );
+    with_log(&format!("failed: {}", task.error), &String::from_utf8_lossy(&log))
 }
 
-async fn read_log(client: &Client, task: &TaskFailure, log: &mut Vec<u8>) -> Result<()> {
+async fn describe_slow_start(client: &Client, task: &TaskExplanation) -> String {
+    let mut log = Vec::new();
+    let read = async {
+        let found: Task = client.get(&["tasks", &task.task_id]).json().await?;
+        read_log(client, &found.id, found.spec.container_spec.tty, &mut log).await
+    };
+    drop(tokio::time::timeout(LOG_WAIT_MAX, read).await);
+    if log.is_empty() {
+        return String::new();
+    }
+    with_log(&format!("{} is slow to start", task.name), &String::from_utf8_lossy(&log))
+}
+
+async fn read_log(client: &Client, task_id: &str, tty: bool, log: &mut Vec<u8>) -> Result<()> {
     let tail = LOG_LINES_MAX.to_string();
     let query = [("stdout", "true"), ("stderr", "true"), ("tail", &tail)];
-    let chunks = client.get(&["tasks", &task.task_id, "logs"]).query(&query).chunks().await?;
-    let mut pieces = logs::pieces(chunks, task.tty);
+    let chunks = client.get(&["tasks", task_id, "logs"]).query(&query).chunks().await?;
+    let mut pieces = logs::pieces(chunks, tty);
     while log.len() < LOG_BYTES_MAX
         && let Some(piece) = pieces.next().await
     {
@@ -166,19 +204,18 @@ async fn read_log(client: &Client, task: &TaskFailure, log: &mut Vec<u8>) -> Res
     Ok(())
 }
 
-fn failure_text(error: &str, log: &str) -> String {
+fn with_log(text: &str, log: &str) -> String {
     let log = plain_output(log);
     let lines = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES_MAX));
     let quoted: String =
         lines.map(|line| format!("  | {}\n", human::ellipsis(line, LOG_LINE_CHARS_MAX))).collect();
     let heading = if quoted.is_empty() { "" } else { "; the last lines of its log:" };
-    harmless(&format!("failed: {error}{heading}\n{quoted}"))
+    harmless(&format!("{text}{heading}\n{quoted}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::explain::TaskExplanation;
 
     #[test]
     fn a_reason_is_printed_once_when_it_has_lasted() {
@@ -209,9 +246,21 @@ mod tests {
     }
 
     #[test]
+    fn the_log_of_a_slow_start_is_due_once() {
+        let (mut reasons, start) = (Reasons::new(), Instant::now());
+        let due = [("a", 0), ("b", 1), ("b", 2), ("b", 3)].map(|(id, periods): (&str, u32)| {
+            let (task_id, state) = (id.to_owned(), "starting".to_owned());
+            let tasks = vec![TaskExplanation { task_id, state, ..TaskExplanation::default() }];
+            let explanation = Explanation { summary: String::new(), tasks };
+            reasons.slow_start(&explanation, start + SLOW_START * periods).is_some()
+        });
+        assert_eq!(due, [false, false, true, false]);
+    }
+
+    #[test]
     fn a_log_is_cut_short_and_cannot_control_the_terminal() {
         let log = format!("first\n{}{}\n\x1b[2Jlast", "line\n".repeat(8), "x".repeat(9_999));
-        let text = failure_text("why", &log);
+        let text = with_log("failed: why", &log);
         assert!(text.starts_with("failed: why; the last lines of its log:\n  | line\n"), "{text}");
         assert!(text.ends_with("  | last\n") && text.len() < 1_000, "{text}");
     }

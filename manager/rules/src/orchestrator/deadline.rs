@@ -6,7 +6,9 @@ use super::ports;
 use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
 use crate::slow_start::{DEADLINE_DEFAULT, start_period};
 use shoal_model::service::UpdateStatus;
-use shoal_model::{Task, TaskState};
+use shoal_model::time::human_duration;
+use shoal_model::{Service, Task, TaskState};
+use shoal_store::State;
 use std::time::Duration;
 
 /// The time that is left without further progress. `None`: the update has no deadline.
@@ -108,4 +110,24 @@ pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
         Some(Obstacle::OnProbation(_)) | None => String::new(),
     };
     format!("no progress within the deadline of {deadline:?}{cause}")
+}
+
+/// What becomes of an update whose new task does not begin to serve, and how to end it sooner.
+pub fn outlook(state: &State, service: &Service) -> String {
+    let spec = &service.spec;
+    let usual = DEADLINE_DEFAULT + start_period(spec);
+    let limit = spec.update_deadline_ms.map_or(usual, Duration::from_millis);
+    let mut text = if limit.is_zero() {
+        "the update has no deadline".to_owned()
+    } else {
+        let limit = human_duration(limit).to_lowercase();
+        format!(
+            "without progress, the update waits for up to {limit} (--update-deadline, x-update-deadline)"
+        )
+    };
+    let stack = service.stack().and_then(|name| state.stack_by_name(name));
+    if let Some(stack) = stack.filter(|stack| stack.current.state.is_running()) {
+        text += &format!("; `shoal stack abort {}` ends it now", stack.name);
+    }
+    text
 }

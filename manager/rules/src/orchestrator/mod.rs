@@ -23,6 +23,7 @@ mod updater;
 use crate::expansion;
 use crate::judge::ReleaseVerdict;
 use crate::{IdSource, Moment, Pass, implied_job};
+pub use deadline::outlook;
 pub use inputs::{DownNodes, NodePresence};
 use inputs::{Inputs, ReplicaKey};
 pub use places::{is_current, probation_left};

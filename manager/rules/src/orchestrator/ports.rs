@@ -54,7 +54,7 @@ pub fn missed_port(state: &State, service: &Service, task: &Task, now: Moment) -
     (waited(state, task, now)? >= deadline).then(|| {
         format!(
             "`{}` does not serve after {deadline:?}: {why}. Check the port of the route; if the \
-             program needs longer to start, raise `--update-deadline` (label `shoal.update-deadline`)",
+             program needs longer to start, raise `--update-deadline` (`x-update-deadline` in a file)",
             task.name()
         )
     })
