@@ -9,7 +9,7 @@ pub(crate) struct EnvArgs {
     #[arg(short = 'p', long, alias = "project-name", global = true, default_value = HERE, hide_default_value = true)]
     pub(crate) stack: String,
     #[command(subcommand)]
-    pub(crate) command: EnvCommand,
+    pub(crate) command: Option<EnvCommand>,
 }
 
 #[derive(Debug, Subcommand)]

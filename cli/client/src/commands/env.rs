@@ -27,7 +27,7 @@ struct Row<'a> {
 }
 
 pub(super) async fn dispatch(client: &Client, EnvArgs { stack, command }: EnvArgs) -> Result<()> {
-    let edit = match command {
+    let edit = match command.unwrap_or(EnvCommand::Ls { show_values: false, format: None }) {
         EnvCommand::Ls { show_values, format } => {
             return ls(client, &stack, show_values, format.as_deref()).await;
         }

@@ -22,9 +22,11 @@ pub(super) enum Unknown {
     UnreadableCluster { errors: String },
     #[error(
         "{place}: the target is on cluster {cluster}, but none of your contexts has that name or \
-         host: log in with `shoal user login --name {cluster} LINK`. If `shoal context ls` has it \
-         under another name, run `shoal context create {cluster} --from NAME`; if you have ssh, \
-         `shoal context create {cluster} --docker host=ssh://USER@HOST`"
+         host. Run one of these:\n  \
+         for a new server:          shoal machine init --name {cluster} USER@HOST\n  \
+         with an invitation:        shoal user login --name {cluster} LINK\n  \
+         with ssh to a manager:     shoal context create {cluster} --docker host=ssh://USER@HOST\n  \
+         if you call it otherwise:  shoal context create {cluster} --from NAME"
     )]
     NoContext { place: String, cluster: String },
     #[error("{place}: the contexts {names} all lead to this target: choose one with --context")]

@@ -20,6 +20,7 @@ use futures_util::future;
 use shoal_compose::{Build, Pull, Service};
 use shoal_model::error::printable;
 use shoal_model::release::BUILD_LOG_BYTES_MAX;
+use shoal_model::stack_images::REGISTRY;
 use shoal_wire::docker::mount::MountType;
 use shoal_wire::docker::progress::{Message, StepEvent};
 use shoal_wire::docker::service as docker;
@@ -47,6 +48,18 @@ pub(super) struct DueBuild {
     /// The platforms of the result, also if the plan leaves them to the manager.
     platforms: BTreeSet<String>,
     pub(super) sources: Sources,
+}
+
+impl DueBuild {
+    /// The names of its images, without the part that a deployer's get from their stack.
+    pub(super) fn title(&self) -> String {
+        let names =
+            self.images.iter().map(|name| match name.splitn(3, '/').collect::<Vec<_>>()[..] {
+                [REGISTRY, _, written] => written.trim_end_matches(":latest"),
+                _ => name.as_str(),
+            });
+        Vec::from_iter(names).join(", ")
+    }
 }
 
 /// The builds that this deployment needs.
@@ -126,7 +139,7 @@ async fn add_plans(client: &Client, due: &mut [DueBuild], loaded: &Loaded) -> Re
             }
         }
         for warning in &plan.warnings {
-            warn(format!("image {}: {warning}", build.images.join(", ")));
+            warn(format!("image {}: {warning}", build.title()));
         }
         build.platforms = plan.parts.iter().map(|part| part.platform.clone()).collect();
         if build.platforms.is_empty() {
@@ -228,7 +241,7 @@ pub(super) fn plan(due: &[DueBuild]) -> String {
         });
         format!(
             "image {}: build; this plan assumes that the result is new\n{}",
-            due.images.join(", "),
+            due.title(),
             parts.collect::<String>()
         )
     };
@@ -285,11 +298,11 @@ async fn run_one(
     earlier: Option<String>,
     log_bytes_max: usize,
 ) -> Result<String> {
-    let DueBuild { place, images, build, sources, .. } = due;
+    let DueBuild { place, build, sources, .. } = due;
     let mut logs = String::new();
     let asks_for_log = variable("BUILDKIT_PROGRESS").is_some_and(|style| style == "plain");
     let is_verbose = args.verbose || (asks_for_log && !args.wait.quiet);
-    let names = images.join(", ");
+    let names = due.title();
     let mut arguments = arguments(build);
     arguments.filter.clone_from(&sources.filter);
     arguments.cache_from.extend(earlier);

@@ -135,7 +135,8 @@ async fn keep_images(
     let stamps = kept.iter().flat_map(Kept::stamps).collect();
     let names = Vec::from_iter(kept.iter().flat_map(|kept| kept.build.images.clone()));
     if !names.is_empty() && !args.wait.quiet {
-        eprintln!("The sources of {} have not changed; --build builds anyway", names.join(", "));
+        let titles = Vec::from_iter(kept.iter().map(|kept| kept.build.title())).join(", ");
+        eprintln!("The sources of {titles} have not changed; --build builds anyway");
     }
     due.retain(|build| !build.images.iter().any(|image| names.contains(image)));
     Ok(stamps)
