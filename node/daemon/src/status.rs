@@ -16,7 +16,7 @@ use shoal_model::rank::{MemoryKill, Shortage};
 use shoal_model::relocation::REGROUP_COMMAND;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeState, Timestamp};
-use shoal_rules::access::worded_for;
+use shoal_rules::access::{concerns, worded_for};
 use shoal_wire::v1::status::{self as wire, Count, CureKind, Scope, Status};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -264,7 +264,7 @@ fn of_cluster(
 ) -> Status {
     let state = manager.store().view();
     let leader = manager.leader();
-    let stored = state.conditions().filter(|condition| access.sees(condition.stack.as_deref()));
+    let stored = state.conditions().filter(|condition| concerns(&state, access, condition));
     let stored = stored.map(|condition| &**condition);
     // Everybody must learn of a lost quorum, because the rest of the answer may then be out of
     // date.

@@ -38,5 +38,5 @@ pub use sight::Sight;
 pub(crate) use spec::is_confined;
 pub use spec::locked_stacks;
 pub(crate) use stacks::no_versions;
-pub use texts::worded_for;
+pub use texts::{concerns, worded_for};
 pub use views::certificate;

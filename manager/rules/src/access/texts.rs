@@ -6,7 +6,7 @@
 
 use super::sight::Sight;
 use shoal_model::access::Access;
-use shoal_model::condition::Condition;
+use shoal_model::condition::{Condition, Subject};
 use shoal_model::secret::SecretKind;
 use shoal_model::sentence::{Phrase, PhraseKind, Sentence};
 use shoal_model::task::Refusal;
@@ -14,6 +14,15 @@ use shoal_store::State;
 
 /// Stands for a name or an id.
 const HIDDEN: &str = "<hidden>";
+
+/// Whether this reader gets the condition. A certificate belongs to no stack, but concerns all that
+/// have a route for its host.
+pub fn concerns(state: &State, access: &Access, condition: &Condition) -> bool {
+    let mut own = state.routes().filter(|route| access.sees(route.service.stack()));
+    access.sees(condition.stack.as_deref())
+        || (matches!(condition.subject, Subject::Certificate(_))
+            && own.any(|route| route.spec.key.host.as_str() == condition.name))
+}
 
 /// The condition with its reason, its quote and its command as this reader may see them.
 pub fn worded_for(state: &State, access: &Access, condition: &Condition) -> Condition {
