@@ -59,7 +59,7 @@ impl Mask {
         let all = stored.earlier.iter().chain(stored.current.iter().flatten()).chain(new);
         // Every viewer sees the images, and a plan has to say which one comes.
         let (images, others): (Vec<_>, Vec<_>) = all.partition(|filling| filling.path == ["image"]);
-        others.into_iter().for_each(|filling| mask.add(filling));
+        others.iter().for_each(|filling| mask.add(filling));
         for variable in &stored.variables {
             add_value(
                 &mut mask.values,
@@ -68,6 +68,12 @@ impl Mask {
             );
         }
         images.into_iter().for_each(|filling| mask.spare(&filling.text()));
+        // The host of a route is public too. Its options may hold a token.
+        for route in
+            others.iter().filter(|it| it.path == ["x-routes"] || it.path == ["x-routes", "host"])
+        {
+            mask.spare(route.text().split([':', ',', '/']).next().unwrap_or_default());
+        }
         mask
     }
 

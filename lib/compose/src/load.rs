@@ -54,6 +54,7 @@ pub struct Project<'a> {
     /// What the relative paths of binds become, by their names.
     pub(crate) settled: BTreeMap<String, PathSource>,
     pub(crate) ledger: Ledger<'a>,
+    lacks_values: bool,
     env_paths: BTreeSet<PathBuf>,
 }
 
@@ -69,6 +70,11 @@ impl Project<'_> {
         // If another file takes the place of `.env`, that one has the values of another stack.
         let usual = self.root.source.dir.join(".env");
         paths.chain(of_targets).chain([usual]).chain(self.env_paths.iter().cloned()).collect()
+    }
+
+    /// Whether a variable or an env file was missing, which a cluster may have.
+    pub fn lacks_local_values(&self) -> bool {
+        self.lacks_values
     }
 
     /// The warnings so far, each beginning with `FILE:LINE`. The conversion adds its own.
@@ -181,6 +187,7 @@ fn merged<'a>(input: &Input<'a>, ledger: Ledger<'a>, report: Rc<Report>) -> Resu
     Ok(Project {
         root,
         disabled,
+        lacks_values: fill.lacks_values,
         files: fill.files,
         report,
         first_file,
@@ -350,7 +357,9 @@ impl<'a, 'b> Loader<'a, 'b> {
                     let file =
                         EnvFile { name: &name, scope: &scope, text: &text, origin, raw: false };
                     self.fill.env_file(&file, &self.ledger, outer, &mut found)?;
-                    self.ledger.variable_files.extend(scope.is_empty().then_some(name));
+                    self.ledger
+                        .variable_files
+                        .extend((scope.is_empty() && !text.is_empty()).then_some(name));
                 }
             }
         }
@@ -547,7 +556,10 @@ impl<'a, 'b> Loader<'a, 'b> {
             Ok(_) if is_stored && self.ledger.prefers_stored() => {
                 return self.stored_file(file, &scope, found);
             }
-            text => text.map_err(|err| unreadable(Some(file), &path, err))?,
+            text => {
+                self.fill.lacks_values |= text.is_err();
+                text.map_err(|err| unreadable(Some(file), &path, err))?
+            }
         };
         let (name, origin) = (self.name_of(&path), self.ledger.origin_of(&path));
         let lines = EnvFile { name: &name, scope: &scope, text: &text, origin, raw };

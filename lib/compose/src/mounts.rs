@@ -276,7 +276,9 @@ impl<'a> Declared<'a> {
         // A CI service sets a variable to nothing if it lacks the value.
         let is_emptied = text.shown.iter().chain(&text.tested).any(|it| {
             let is_known = ledger.stored.get(&it.key) == Some(&None);
-            it.origin == Origin::Environment && it.value.is_empty() && is_known
+            matches!(it.origin, Origin::Environment | Origin::Local)
+                && it.value.is_empty()
+                && is_known
         });
         // Beside a value that is given, a variable that the cluster has never seen is optional.
         let is_given = is_new(Origin::Local) || is_new(Origin::Environment);

@@ -31,6 +31,8 @@ pub struct Taken {
     pub local_secrets: Vec<LocalSecret>,
     /// The names of the variables whose values only the cluster had.
     pub from_cluster: BTreeSet<String>,
+    /// Whether this computer has a `.env`, or a file in its place.
+    pub has_local_file: bool,
     /// The values that went into secrets, by their names. A task may print one.
     pub in_secrets: BTreeMap<String, String>,
 }
@@ -194,6 +196,13 @@ impl Survey<'_> {
                 "the variable {name} had a value and is now empty in the environment: unset it, or \
                  confirm that with `shoal env set -p {stack} {name}=`"
             )),
+            Origin::Local if value.is_empty() && self.ledger.stored.contains_key(key) && had_value() => {
+                node.refuse(format!(
+                    "the variable {name} had a value and is now empty in {}: use `--variables \
+                     stored`, or confirm that with `shoal env set -p {stack} {name}=`",
+                    self.file_of(key)
+                ));
+            }
             _ => {}
         }
     }
@@ -299,6 +308,7 @@ impl Survey<'_> {
             self.differs(key);
             self.taken.request.removed.push(key.clone());
         }
+        self.taken.has_local_file = !ledger.variable_files.is_empty();
         self.taken.request.files = ledger.local_files.iter().cloned().collect();
         self.taken.request.revision = ledger.supply.map_or(0, |supply| supply.stored.revision);
         self.taken

@@ -20,6 +20,8 @@ pub(crate) struct Interpolation<'a> {
     unset: Vec<String>,
     /// The variables that were already warned of, so that each is named only once.
     warned: BTreeSet<String>,
+    /// A variable without a default, or an env file, was missing.
+    pub(crate) lacks_values: bool,
 }
 
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<Filled>;
@@ -55,7 +57,7 @@ fn begins_in_working_directory(text: &str, variables: &Variables) -> bool {
 
 impl<'a> Interpolation<'a> {
     pub(crate) fn new(files: Files<'a>, report: Rc<Report>) -> Self {
-        Self { files, report, unset: Vec::new(), warned: BTreeSet::new() }
+        Self { files, report, unset: Vec::new(), warned: BTreeSet::new(), lacks_values: false }
     }
 
     /// Fills in all values below `node`. Keys stay as they are. It fails only if the files have
@@ -121,6 +123,7 @@ impl<'a> Interpolation<'a> {
         let rest = &text[name.len()..];
         let mut value = lookup(name);
         if rest.is_empty() && !name.is_empty() {
+            self.lacks_values |= value.is_none();
             self.unset.extend(value.is_none().then(|| name.to_owned()));
             return Ok(
                 value.unwrap_or_else(|| Filled::named(name, "", Origin::Unset).in_place_of(name))
@@ -139,6 +142,7 @@ impl<'a> Interpolation<'a> {
             }
             (Some(("+", _)), None) => Ok(Filled::default().after_testing(empty)),
             (Some(("?", word)), None) => {
+                self.lacks_values = true;
                 let why = self.text(word, lookup, depth + 1)?.text;
                 let text = format!("required variable {name} is missing a value: {why}");
                 Err(Problem::Value(text.trim_end_matches([':', ' ']).to_owned()))

@@ -59,6 +59,8 @@ fn a_local_file_that_differs_is_named_and_the_environment_is_not() {
 
 #[test]
 fn a_variable_that_has_lost_its_value_is_an_error() {
+    let blank = deploy(FILE, &[(".env", "PW=")], &[], &first_deployment(&[]).1);
+    assert!(blank.unwrap_err().to_string().contains("now empty in .env"));
     let (_, cluster) = first_deployment(&[("PW", "of-ci")]);
     for environment in [&[][..], &[("PW", "")][..]] {
         let error = deploy(FILE, &[], environment, &cluster).unwrap_err().to_string();

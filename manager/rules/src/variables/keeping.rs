@@ -253,7 +253,7 @@ impl Keeper {
         let mut warnings = Vec::new();
         warnings.extend((!kept.is_empty()).then(|| {
             format!(
-                "these variables keep their present values: {kept}. `--restore-secrets` brings \
+                "the services keep their present values of {kept}. `--restore-secrets` brings \
                  back those of the earlier version"
             )
         }));

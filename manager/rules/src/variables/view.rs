@@ -2,6 +2,7 @@
 
 use super::record;
 use shoal_model::secret::SecretKind;
+use shoal_model::stack::DeploymentState;
 use shoal_model::variables::{
     Filling, StackVariables, VariableKey, VariableState, VariablesView, fingerprint, joined,
 };
@@ -22,7 +23,8 @@ pub fn of_stack(state: &State, name: &str) -> VariablesView {
         ..VariablesView::default()
     };
     if let Some(stored) = state.variables_of(name) {
-        let states = states(stored, current.as_deref().unwrap_or_default());
+        let mut states = states(stored, current.as_deref().unwrap_or_default());
+        doubt_after_failure(state, stored, &mut states);
         let values = stored.values.clone().into_iter().zip(states);
         view.values = values.map(|((key, value), state)| (key, value, state)).collect();
         view.files = stored.files.iter().cloned().collect();
@@ -71,6 +73,21 @@ pub fn differing_secrets(
 fn own_secrets<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Secret> {
     let all = state.secrets().map(|secret| &**secret);
     all.filter(move |it| it.spec.kind == SecretKind::Secret && it.stack() == Some(stack))
+}
+
+/// A value that only a failed deployment has brought has not reached all of its services.
+fn doubt_after_failure(state: &State, stored: &StackVariables, all: &mut [VariableState]) {
+    let stack = state.stack_by_name(&stored.stack);
+    let Some(stack) = stack.filter(|it| it.current.state == DeploymentState::Failed) else {
+        return;
+    };
+    let good = stack.earlier.iter().rfind(|it| it.state == DeploymentState::Completed);
+    let fillings = good.and_then(|good| record::fillings(state, good)).unwrap_or_default();
+    for (now, before) in all.iter_mut().zip(states(stored, &fillings)) {
+        if *now == VariableState::Deployed && before != VariableState::Deployed {
+            *now = VariableState::Pending;
+        }
+    }
 }
 
 /// The state of each value, in their order.

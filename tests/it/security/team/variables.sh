@@ -72,7 +72,7 @@ has 'new value of COLOUR, PASSWORD' dan stack diff; hides
 has Args dan svc diff web; hides
 
 # The image and what git has go back, and the password does not.
-has 'keep their present values: `PASSWORD`' dan rollback; hides
+has 'keep their present values of `PASSWORD`' dan rollback; hides
 is 'pg://shop:hush-two@db hush-mode key=sealed-two,sealed-more;sealed-cert' seen
 has busybox:latest shoal svc inspect -f '{{json .Spec}}' shop_web; got_has COLOUR=red
 lacks hush-one shoal svc inspect -f '{{json .Spec}}' shop_web
@@ -107,4 +107,6 @@ shoal env set DB_PASSWORD=hush-one
 shoal deploy
 shoal env set DB_PASSWORD=hush-two
 CHECK=false refused 'gets a new value of `DB_PASSWORD`' shoal deploy; hides
+got_has 'DB_PASSWORD stay stored'
+has 'takes effect' shoal env ls
 soon is hush-two within bank_web sh -c 'echo $DB_PASSWORD'

@@ -103,7 +103,12 @@ async fn carry_out(
     drop_repeated(&mut deployed.warnings, &loaded.stack.warnings);
     images::name_unbuilt(&mut deployed.services);
     let outcome = summary::Outcome::of(&deployed, before.map(|version| version.version));
-    watch::report(client, &name, deployed, &args.wait).await?;
+    match (watch::report(client, &name, deployed, &args.wait).await, &loaded.note_for_failure) {
+        (Err(CliError::NotConverged(text)), Some(note)) => {
+            return Err(CliError::NotConverged(format!("{}\n{note}", text.trim_end())));
+        }
+        (outcome, _) => outcome?,
+    }
     summary::show(client, &name, &outcome, &args.wait).await
 }
 

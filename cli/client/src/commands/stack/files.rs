@@ -39,6 +39,8 @@ pub(super) struct Loaded {
     pub(super) paths: Paths,
     /// `None` if the cluster stores no variables yet.
     pub(super) variables: Option<TakenVariables>,
+    /// What the user should know of them if the deployment fails.
+    pub(super) note_for_failure: Option<String>,
 }
 
 /// Reads the files as the stack `name`.
@@ -64,7 +66,8 @@ pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> R
             eprintln!("{note}");
         }
     }
-    Ok(Loaded { variables: Some(taken.request), ..loaded })
+    let note_for_failure = variables::note_for_failure(&stored, &taken);
+    Ok(Loaded { variables: Some(taken.request), note_for_failure, ..loaded })
 }
 
 /// From here on, the output has no values of variables, unless the user has asked for them.
@@ -104,7 +107,16 @@ fn load(
     let file = project.to_yaml_without_secrets();
     let private_files = project.private_files();
     Ok((
-        Loaded { stack, file, folder, foreign_files, private_files, paths, variables: None },
+        Loaded {
+            stack,
+            file,
+            folder,
+            foreign_files,
+            private_files,
+            paths,
+            variables: None,
+            note_for_failure: None,
+        },
         taken,
     ))
 }
@@ -155,6 +167,11 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
     let converted = (!args.skip_interpolation)
         .then(|| compose::convert(&project, UNNAMED, &StackBasis::of_new_stack(), false));
     project.warnings().iter().for_each(warn);
+    if project.lacks_local_values() {
+        eprintln!(
+            "This reads only local files. `shoal deploy --plan` uses the stored variables too."
+        );
+    }
     converted.transpose()?;
     let folder = folder_of(&input);
     if folder != real(&input.dir)

@@ -5,7 +5,9 @@ use crate::args::stack::VariableChoice;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use shoal_compose::{Stack, Taken};
-use shoal_wire::v1::variables::{COMPARE_SECRETS, Filling, SecretFingerprints, StackVariables};
+use shoal_wire::v1::variables::{
+    COMPARE_SECRETS, Filling, SecretFingerprints, StackVariables, VariableState,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 
@@ -24,6 +26,10 @@ pub(super) async fn choose(
     if lines.is_empty() {
         return Ok(VariableChoice::Local);
     }
+    let lines = format!(
+        "{lines}\nUnless you have changed that yourself, your copy is out of date. \
+         `shoal stack history {stack}` shows who has deployed a new value, and when."
+    );
     if is_plan {
         warn(format!("{lines}\nThis plan takes the local files. {WAYS_OUT}"));
         return Ok(VariableChoice::Local);
@@ -72,8 +78,13 @@ pub(super) fn notes(stack: &Stack, stored: &StackVariables, taken: &Taken) -> Ve
     let changed = changed(stored.current.as_deref().unwrap_or_default(), &request.fillings);
     let kept =
         stack.secrets.iter().filter(|it| it.spec.as_ref().is_some_and(|it| it.data.is_none()));
+    let from_cluster = if taken.has_local_file {
+        "Variables from the cluster, which stay until `shoal env rm` removes them"
+    } else {
+        "Variables from the cluster"
+    };
     let lists = [
-        ("Variables from the cluster", listed(&taken.from_cluster)),
+        (from_cluster, listed(&taken.from_cluster)),
         ("Secrets whose data comes from the cluster", listed(kept.map(|secret| &secret.name))),
         ("Variables that change", changed),
         ("Variables to store", listed(request.values.iter().map(|variable| &variable.key.name))),
@@ -85,6 +96,19 @@ pub(super) fn notes(stack: &Stack, stored: &StackVariables, taken: &Taken) -> Ve
         || taken.local_secrets.iter().any(|secret| !stored.secrets.contains(&secret.name));
     notes.extend(is_first.then(|| what_to_keep(stack)));
     notes
+}
+
+/// What to say if the deployment fails. `None`: it brings no new stored value.
+pub(super) fn note_for_failure(stored: &StackVariables, taken: &Taken) -> Option<String> {
+    let new = taken.request.values.iter().map(|variable| &variable.key);
+    let pending = stored.variables.iter().filter(|it| it.state == VariableState::Pending);
+    let names = listed(new.chain(pending.map(|variable| &variable.key)).map(|key| &key.name));
+    (!names.is_empty() && stored.current.is_some()).then(|| {
+        format!(
+            "The new values of {names} stay stored, also after a rollback, and whoever deploys \
+             next gets them. If one is wrong, correct it with `shoal env set`."
+        )
+    })
 }
 
 /// The names of the variables that two versions have with different values.
