@@ -28,6 +28,8 @@ pub struct FileUsage {
     pub all: DiskAmount,
     /// The files that have changed lately.
     pub fresh: DiskAmount,
+    /// The files that are changing now.
+    pub current: DiskAmount,
 }
 
 /// The disk that one container takes.
@@ -41,21 +43,26 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// A file is fresh if it has changed within `lately`. The count ends after `time_max`.
+    /// A file is fresh if it has changed within `lately`, and current within `just_now`. The count
+    /// ends after `time_max`.
     pub fn of(
         info: &ContainerInfo,
         data_root: &Path,
-        lately: Duration,
+        [lately, just_now]: [Duration; 2],
         time_max: Duration,
     ) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let since = now.saturating_sub(lately).as_secs().cast_signed();
         let mut found = Self::default();
         let mut seen = BTreeSet::new();
         let mut count = |usage: &mut FileUsage, file: &Metadata| {
             if file.nlink() == 1 || seen.insert((file.dev(), file.ino())) {
-                let fresh = (file.ctime() >= since).then_some(&mut usage.fresh);
-                for amount in fresh.into_iter().chain([&mut usage.all]) {
+                let seconds = Duration::from_secs(file.ctime().unsigned_abs());
+                let age = now.saturating_sub(
+                    seconds + Duration::from_nanos(file.ctime_nsec().unsigned_abs()),
+                );
+                let fresh = (age <= lately).then_some(&mut usage.fresh);
+                let current = (age <= just_now).then_some(&mut usage.current);
+                for amount in fresh.into_iter().chain(current).chain([&mut usage.all]) {
                     amount.bytes = amount.bytes.saturating_add(file.blocks().saturating_mul(512));
                     amount.inodes += 1;
                 }

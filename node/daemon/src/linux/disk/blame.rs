@@ -11,6 +11,8 @@ pub(super) struct Share {
     pub(super) held: u64,
     /// The part that it has taken since room became short.
     pub(super) growth: u64,
+    /// Whether it has had a part in the last fall of the free room.
+    pub(super) is_current: bool,
 }
 
 /// A running container.
@@ -52,9 +54,14 @@ pub(super) fn first_growth(fresh: u64, lost: u64) -> u64 {
 
 /// The positions of those that fill the disk, in the order in which they give way.
 pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
-    let most = suspects.iter().map(|it| it.share().growth).max().unwrap_or(0);
     let mut found: Vec<_> = suspects.iter().enumerate().collect();
-    found.retain(|(_, it)| it.is_growing(level) && it.share().growth >= most / 4);
+    found.retain(|(_, it)| it.is_growing(level));
+    // One that has finished its writing is not to blame while another goes on.
+    if found.iter().any(|(_, it)| it.share().is_current) {
+        found.retain(|(_, it)| it.share().is_current);
+    }
+    let most = found.iter().map(|(_, it)| it.share().growth).max().unwrap_or(0);
+    found.retain(|(_, it)| it.share().growth >= most / 4);
     let held: u64 = found.iter().map(|(_, it)| it.share().held).sum();
     let growth: u64 = found.iter().map(|(_, it)| it.share().growth).sum();
     // Above the floor, they may go on for as long as the same amount would fit once more.
@@ -81,7 +88,7 @@ mod tests {
         check(60, &[files(WEB, 90, 90), files(BUILD, 50, 50)], &[(1, Stopped), (0, Stopped)]);
         check(60, &[files(DB, 90, 90)], &[(0, OnlyNamed)]);
         check(60, &[files(None, 90, 90)], &[(0, OnlyNamed)]);
-        let log = Share { held: 90, growth: 20 };
+        let log = Share { held: 90, growth: 20, is_current: true };
         check(60, &[Suspect { log, ..files(DB, 0, 0) }], &[(0, LogEmptied)]);
         check(60, &[Suspect { log, ..files(None, 0, 0) }], &[(0, OnlyNamed)]);
     }
@@ -89,6 +96,9 @@ mod tests {
     #[test]
     fn nothing_is_stopped_that_would_not_help() {
         check(60, &[files(WEB, 300, 0)], &[]);
+        let mut finished = files(WEB, 90, 90);
+        finished.files.is_current = false;
+        check(60, &[finished, files(WEB, 20, 20)], &[(1, Stopped)]);
         check(60, &[files(WEB, 10, 10)], &[]);
         check(60, &[files(BUILD, 20, 20), files(None, 200, 200)], &[(1, OnlyNamed)]);
         check(100, &[files(WEB, 90, 90)], &[]);
@@ -96,7 +106,7 @@ mod tests {
     }
 
     fn files(rank: Option<Rank>, held: u64, growth: u64) -> Suspect {
-        Suspect { rank, files: Share { held, growth }, log: Share::default() }
+        Suspect { rank, files: Share { held, growth, is_current: true }, log: Share::default() }
     }
 
     fn check(free: u64, suspects: &[Suspect], expected: &[(usize, DiskRemedy)]) {

@@ -31,6 +31,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+/// About the longest time from a reading of the disk to the response.
+const ALARM_DELAY: Duration = Duration::from_millis(200);
 /// A shim thaws its container after this long, whatever becomes of the daemon.
 const HOLD_MAX: Duration = Duration::from_secs(30);
 /// The same for a container that has not been measured.
@@ -176,10 +178,12 @@ impl Guard {
         alarm: Alarm,
         baseline: Option<[u64; 2]>,
     ) -> Measured {
+        let start = Instant::now();
         let hold = if alarm.is_fast { self.hold(&info).await } else { None };
+        let ages = [LATELY, alarm.last_fall + ALARM_DELAY + start.elapsed()];
         let (own, root) = (Arc::clone(&info), self.engine.options().data_root.clone());
         let measuring = shoal_spawn::spawn_blocking(move || {
-            Footprint::of(&own, &root, LATELY, alarm.time_to_count())
+            Footprint::of(&own, &root, ages, alarm.time_to_count())
         });
         let Footprint { files, log, is_whole } = measuring.await.unwrap_or_default();
         // The difference between two parts of a tree is no growth.
@@ -192,7 +196,12 @@ impl Guard {
         let share = |usage: FileUsage, before: Option<u64>| {
             let held = amount(usage.all);
             let first = first_growth(amount(usage.fresh), lost);
-            Share { held, growth: before.map_or(first, |before| held.saturating_sub(before)) }
+            let is_current = amount(usage.current) > alarm.level.floor / 64;
+            Share {
+                held,
+                is_current,
+                growth: before.map_or(first, |before| held.saturating_sub(before)),
+            }
         };
         let suspect = Suspect {
             rank: info.rank(),

@@ -71,6 +71,8 @@ pub(super) struct Alarm {
     /// The most that was free within [`LATELY`].
     pub(super) peak: u64,
     pub(super) is_fast: bool,
+    /// The time in which the last quarter of a floor was taken, and [`LATELY`] at most.
+    pub(super) last_fall: Duration,
     /// Changes whenever the disk has had room in between.
     pub(super) episode: u64,
 }
@@ -124,7 +126,9 @@ impl Trend {
         }
         self.last = Some((now, free));
         let peak = self.readings.iter().map(|(_, then)| *then).fold(free, u64::max);
-        Some(Alarm { level, peak, is_fast, episode: self.episode })
+        let before = self.readings.iter().rfind(|(_, then)| *then >= free + floor / 4);
+        let last_fall = before.map_or(LATELY, |(at, _)| now.saturating_sub(*at));
+        Some(Alarm { level, peak, last_fall, is_fast, episode: self.episode })
     }
 }
 
