@@ -4,6 +4,7 @@ use super::inputs::{About, DAY, Finding, GRACE, Inputs, MINUTE, listed};
 use super::{backups, clones};
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{Cause, ConditionKind as Kind, Severity, Subject};
+use shoal_model::node::DiskRemedy;
 use shoal_model::sentence::Sentence;
 use shoal_model::volume::found::UNKNOWN_COPY_EPOCH;
 use shoal_model::{
@@ -258,7 +259,12 @@ fn disk_filled(inputs: &Inputs<'_>, about: &About, node: &Node, command: &str) -
     let fillers = Sentence::join(each, ", ");
     let reason =
         sentence!("the disk of node `{about}` was being filled by {fillers}", about, fillers);
-    Some(about.warning(Kind::DiskFilled, &reason, &Sentence::public(command)))
+    // Only a person can keep the data from running out of room now.
+    let mut all = node.description.iter().flat_map(|it| &it.disk_fillers);
+    let goes_on =
+        node.disk_shortage().is_some() && all.any(|it| it.remedy == DiskRemedy::OnlyNamed);
+    let finding = about.warning(Kind::DiskFilled, &reason, &Sentence::public(command));
+    Some(finding.graded(Severity::Critical, goes_on))
 }
 
 /// Once the stack has services, their conditions say what is wrong.
