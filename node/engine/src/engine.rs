@@ -6,6 +6,7 @@ use crate::container::directory::Directory;
 use crate::container::env::Env;
 use crate::container::recover::{self, Found};
 use crate::container::supervisor::{Adopt, Supervisor};
+use crate::container::{forks, growth, kills, relief};
 use crate::disk;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::bus::EventBus;
@@ -107,12 +108,21 @@ impl Engine {
             arbiters,
         };
         engine.recover().await?;
+        engine.watch_shortages();
         Ok(engine)
     }
 
+    /// Starts the loops that look after a full node. They end with the engine.
+    fn watch_shortages(&self) {
+        let Self { env, supervisor, .. } = self;
+        let node = &env.node_group;
+        shoal_spawn::spawn(kills::watch_machine(Arc::downgrade(env)));
+        shoal_spawn::spawn(relief::watch(supervisor.clone()));
+        shoal_spawn::spawn(growth::watch(supervisor.clone(), node.clone()));
+        shoal_spawn::spawn(forks::watch(supervisor.clone(), node.clone(), env.events.clone()));
+    }
+
     async fn recover(&self) -> Result<()> {
-        shoal_spawn::spawn(crate::container::kills::watch_machine(Arc::downgrade(&self.env)));
-        shoal_spawn::spawn(crate::container::relief::watch(self.supervisor.clone()));
         let mut found = recover::recover(&self.env).await?;
         // A container is younger than those it depends on, so they are waiting to start when it
         // looks at them.

@@ -38,8 +38,8 @@ pub fn set(pid: i32, score: i32) -> io::Result<()> {
     fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string())
 }
 
-/// `None` if the process has ended.
-pub(crate) fn read(pid: i32) -> Option<i32> {
+/// The score of a process. `None` if it has ended.
+pub fn read(pid: i32) -> Option<i32> {
     fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).ok()?.trim().parse().ok()
 }
 

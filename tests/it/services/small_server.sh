@@ -6,6 +6,7 @@
 # `setting SERVICE CONTROLLER FILE` reads a file of a task's cgroup, of either version.
 setting() { in_task "$1" "cd /sys/fs/cgroup; cat $2/$3 2>/dev/null || cat $3"; }
 weight() { setting "$1" cpu cpu.shares 2>/dev/null || setting "$1" cpu cpu.weight; }
+events() { shoal events --since 1 --until "$(this_moment)"; }
 score() { in_task "$1" 'cat /proc/1/oom_score_adj'; }
 
 ranks_hold_unless_the_spec_says_otherwise() {
@@ -15,6 +16,7 @@ ranks_hold_unless_the_spec_says_otherwise() {
     is 900 setting stated pids pids.max
     local usual
     usual=$(soon score usual)
+    is 400 setting usual pids pids.max
     [ "$usual" -gt "$(score db)" ]
     [ "$(weight usual)" -lt "$(weight db)" ]
     is "$usual" in_task usual 'cat /proc/self/oom_score_adj'
@@ -37,10 +39,21 @@ an_update_gives_way() {
     shoal svc rm large
 }
 
+# It has the database's rank, and each of its workers is far smaller than the writer's backend.
+a_leak_with_a_volume_gives_way() {
+    service uploads --mount source=uploads,target=/uploads $image \
+        sh -c "seq 16 | while read -r _; do $(holding 30 9999) & sleep 0.7; done; sleep 9999"
+    soon has 'its server was full' explain uploads
+    shoal svc rm uploads
+    database_is_unharmed
+}
+
 forks_leave_processes_to_others() {
-    service forks $image sh -c 'sh -c "while :; do sleep 9999 & done"; exec sleep 9999'
+    service forks --init $image sh -c 'sh -c "while :; do sleep 9999 & done"; exec sleep 9999'
     soon has "can't fork" shoal svc logs forks
-    shoal run --rm $image sh -c 'seq 100 | while read -r _; do sleep 99 & done'
+    update --replicas 3 forks
+    soon has 'lost half of its processes' events
+    soon shoal run --rm $image sh -c 'seq 50 | while read -r _; do sleep 99 & done'
     database_is_unharmed
     shoal svc rm forks
 }
@@ -52,6 +65,7 @@ database_starts
 a_build_gives_way 120
 a_leak_gives_way
 the_kill_of_a_child_is_reported
+a_leak_with_a_volume_gives_way
 an_update_gives_way
 forks_leave_processes_to_others
 ranks_hold_unless_the_spec_says_otherwise

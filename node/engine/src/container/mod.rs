@@ -11,6 +11,8 @@ pub(crate) mod exec_output;
 mod exec_table;
 mod first_process;
 pub(crate) mod footprint;
+pub(crate) mod forks;
+pub(crate) mod growth;
 pub(crate) mod health;
 pub(crate) mod kept_exec;
 pub(crate) mod kills;

@@ -4,6 +4,7 @@
 
 use super::record::{ContainerDir, ContainerRecord};
 use crate::config::ContainerConfig;
+use crate::info::ContainerInfo;
 use shoal_runtime::{Bundle, Groups, NodeGroup, oom_score};
 use std::io;
 use std::sync::Arc;
@@ -52,7 +53,7 @@ pub(super) async fn score_adopted(record: &ContainerRecord, dir: &ContainerDir) 
     if record.rank().is_some() {
         let score = score(record);
         change(record, dir, move |groups| {
-            groups.score_processes(score);
+            groups.score_processes(&[0], score);
             Ok(())
         })
         .await;
@@ -68,6 +69,12 @@ pub(super) async fn keep_builds_bounded(node: &NodeGroup) {
             tracing::debug!(%err, "failed to change the memory limit of the builds");
         }
     }
+}
+
+/// The groups of a container that runs. This call blocks.
+pub(super) fn groups(info: &ContainerInfo) -> Option<Groups> {
+    let dir = info.upper_dir.parent().filter(|_| info.state.status.is_running())?;
+    Bundle::new(ContainerDir::at(dir.to_owned()).bundle()).read_cgroups().ok().map(Groups::new)
 }
 
 async fn change(

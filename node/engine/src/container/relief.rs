@@ -4,12 +4,12 @@
 //! It never kills in a task with data, in a plain container, or where a spec has a negative score.
 
 use super::kills::GiveWay;
-use super::record::ContainerDir;
+use super::ranking;
 use super::supervisor::{All, Supervisor};
 use crate::info::ContainerInfo;
 use actix::Addr;
 use shoal_model::rank::Rank;
-use shoal_runtime::{Bundle, Groups, Thrashing, memory_stall};
+use shoal_runtime::{Groups, Thrashing, memory_stall};
 use std::time::{Duration, Instant};
 
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
@@ -51,9 +51,5 @@ async fn relieve(supervisor: &Addr<Supervisor>, thrashing: Thrashing) -> Option<
 
 fn candidate(info: &ContainerInfo) -> Option<Groups> {
     let gives_way = info.rank()? < Rank::WithData && info.config.host.oom_score_adj >= 0;
-    if !gives_way || !info.state.status.is_running() {
-        return None;
-    }
-    let dir = ContainerDir::at(info.upper_dir.parent()?.to_owned());
-    Bundle::new(dir.bundle()).read_cgroups().ok().map(Groups::new)
+    gives_way.then(|| ranking::groups(info))?
 }

@@ -78,7 +78,9 @@ impl Query {
 fn is_important(event: &Event) -> bool {
     let action = event.action.as_str();
     match event.kind {
-        EventType::Container => matches!(action, "oom" | "health_status: unhealthy"),
+        EventType::Container => {
+            matches!(action, "oom" | "out_of_processes" | "health_status: unhealthy")
+        }
         EventType::Image | EventType::Builder => false,
         EventType::Volume | EventType::Network => event.scope == Scope::Swarm,
         EventType::Task => matches!(action, "run" | "crashed" | "failed" | "rejected" | "orphaned"),

@@ -1,8 +1,12 @@
 //! The control groups of a running container, as the daemon changes them. That needs no shim, so it
 //! also works for a container that an older version has started. Everything here blocks.
 
-use super::files::{CGROUP_ROOT, read_number, read_text, write};
+use super::files::{CGROUP_ROOT, meminfo_bytes, read_number, read_text, write};
+use super::meter::read_counters;
 use crate::oom_score;
+use crate::procfs::start_ticks;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use shoal_model::rank::Rank;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -53,19 +57,57 @@ impl Groups {
         if read_text(&self.file("pids", "pids.max")).trim() != "max" {
             return Ok(());
         }
-        let current = read_number(&self.file("pids", "pids.current"));
+        let current = self.processes();
         self.set("pids", "pids.max", max.max(current + current / 2))
     }
 
-    /// Gives a score to the processes that have none.
-    pub fn score_processes(&self, score: i32) {
+    /// Gives a score to the processes that have one of `old`. Any other has chosen its own.
+    pub fn score_processes(&self, old: &[i32], score: i32) {
         // The second round finds the children that were forked during the first.
         for _ in 0..2 {
-            for pid in self.pids().into_iter().filter(|pid| oom_score::read(*pid) == Some(0)) {
+            for pid in self
+                .pids()
+                .into_iter()
+                .filter(|pid| oom_score::read(*pid).is_some_and(|own| old.contains(&own)))
+            {
                 // The process may have ended by now.
                 drop(oom_score::set(pid, score));
             }
         }
+    }
+
+    /// The number of processes and threads.
+    pub fn processes(&self) -> u64 {
+        read_number(&self.file("pids", "pids.current"))
+    }
+
+    /// Kills the younger half of the processes, and lowers the bound so that they don't come back.
+    /// If an earlier call has freed nothing, because the container reaps no children, all go.
+    ///
+    /// # Errors
+    /// The kernel refuses the bound. Nothing is killed then.
+    pub fn halve_processes(&self) -> io::Result<()> {
+        let is_over_bound =
+            (1..self.processes()).contains(&read_number(&self.file("pids", "pids.max")));
+        self.set("pids", "pids.max", self.processes() / 2)?;
+        let mut pids = self.pids();
+        pids.sort_by_cached_key(|pid| (start_ticks(pid.cast_unsigned()).unwrap_or(0), *pid));
+        for pid in pids.iter().skip(if is_over_bound { 0 } else { pids.len() / 2 }) {
+            // The process may have ended by now.
+            kill(Pid::from_raw(*pid), Signal::SIGKILL).ok();
+        }
+        Ok(())
+    }
+
+    /// See [`crate::Counters::needed_memory_bytes`].
+    pub fn needed_bytes(&self) -> u64 {
+        read_counters(&self.0).map_or(0, |counters| counters.needed_memory_bytes)
+    }
+
+    /// The resident memory of the largest process.
+    pub fn largest_process_bytes(&self) -> u64 {
+        let status = |pid: i32| read_text(Path::new(&format!("/proc/{pid}/status")));
+        self.pids().into_iter().map(|pid| meminfo_bytes(&status(pid), "VmRSS:")).max().unwrap_or(0)
     }
 
     pub(super) fn pids(&self) -> Vec<i32> {

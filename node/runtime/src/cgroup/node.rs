@@ -1,7 +1,7 @@
 //! The parent of a node's containers: how much they have together, and the groups of its chores.
 //! Everything here blocks.
 
-use super::files::{CGROUP_ROOT, make_dir, read_number, read_text};
+use super::files::{CGROUP_ROOT, make_dir, meminfo_bytes, read_number, read_text};
 use super::groups::Groups;
 use super::meter::needed_bytes;
 use super::v2;
@@ -60,11 +60,20 @@ impl NodeGroup {
 
     /// The processes and threads that one task or one step of a build may have.
     pub fn processes_each_max(&self) -> Option<u64> {
-        let kernel = Path::new("/proc/sys/kernel");
-        let of_kernel = ["pid_max", "threads-max"].map(|name| read_number(&kernel.join(name)));
         let of_groups = self.limits("pids", "pids.max").into_iter().map(|(_, limit)| limit);
-        let total = of_groups.chain(of_kernel).filter(|limit| *limit > 0).min()?;
+        let total = of_groups.chain([kernel_processes_max()]).filter(|limit| *limit > 0).min()?;
         Some(total * PROCESSES_PERCENT_MAX / 100)
+    }
+
+    /// The node's limit of processes and threads, if nine tenths of it are taken.
+    pub fn exhausted_processes(&self) -> Option<u64> {
+        let load = read_text(Path::new("/proc/loadavg"));
+        let on_machine = load.split(['/', ' ']).nth(4).and_then(|word| word.parse::<u64>().ok());
+        let groups = self.limits("pids", "pids.max").into_iter();
+        groups
+            .map(|(dir, limit)| (read_number(&dir.join("pids.current")), limit))
+            .chain([(on_machine.unwrap_or(0), kernel_processes_max())])
+            .find_map(|(used, limit)| (limit > 0 && used > limit / 10 * 9).then_some(limit))
     }
 
     /// Makes the group [`Self::BUILDS`], and bounds it.
@@ -147,7 +156,8 @@ impl Memory {
         Self { total_bytes: bytes("MemTotal:"), available_bytes: bytes("MemAvailable:") }
     }
 
-    pub(super) fn margin_bytes(self) -> u64 {
+    /// What must stay available for programs to run well.
+    pub fn margin_bytes(self) -> u64 {
         (self.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX)
     }
 
@@ -157,10 +167,9 @@ impl Memory {
     }
 }
 
-pub(super) fn meminfo_bytes(meminfo: &str, key: &str) -> u64 {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix(key));
-    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    kib.unwrap_or(0) << 10
+fn kernel_processes_max() -> u64 {
+    let read = |name: &str| read_number(&Path::new("/proc/sys/kernel").join(name));
+    read("pid_max").min(read("threads-max"))
 }
 
 #[cfg(test)]

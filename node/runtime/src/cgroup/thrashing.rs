@@ -3,10 +3,9 @@
 //! The kernel kills only when it can reclaim nothing at all. Before that it drops the code of the
 //! running programs and reads it back, over and over, and nothing answers for minutes.
 
-use super::files::read_text;
+use super::files::{meminfo_bytes, read_text};
 use super::groups::Groups;
-use super::meter::read_counters;
-use super::node::{Memory, meminfo_bytes};
+use super::node::Memory;
 use crate::oom_score;
 use shoal_model::rank::Rank;
 use std::path::Path;
@@ -39,10 +38,8 @@ impl Thrashing {
     /// The process of these containers that the kernel would kill first, with its container's key.
     /// `None` if it would prefer one of a database, a plain container or the machine. This blocks.
     pub fn victim<K: Copy>(self, containers: &[(K, Groups)]) -> Option<(K, i32)> {
-        let helping = containers.iter().filter(|(_, groups)| {
-            read_counters(&groups.0)
-                .is_some_and(|it| it.needed_memory_bytes >= self.helpful_bytes_min)
-        });
+        let helping =
+            containers.iter().filter(|(_, groups)| groups.needed_bytes() >= self.helpful_bytes_min);
         let processes =
             helping.flat_map(|(key, groups)| groups.pids().into_iter().map(move |pid| (*key, pid)));
         let (key, pid) = processes.max_by_key(|(_, pid)| oom_score::sum(*pid))?;

@@ -173,7 +173,9 @@ impl Restic {
     }
 
     /// Signs the locks. restic takes a lock for stale if it has this host's name and its process is
-    /// gone, so two machines of one name would break each other's. Long calls become chores of
+    /// gone, so two machines of one name would break each other's.
+    ///
+    /// Long calls become chores of
     /// `node`.
     pub(crate) fn on_node(mut self, node_id: NodeId, node: &NodeGroup) -> Self {
         self.jail.node = Some(node.clone());

@@ -25,6 +25,9 @@ pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {
         }
         "die" => (Warning, format!("{it} ended{code}")),
         "oom" => (Bad, format!("{it} ran out of memory{}", facts.with_shortage())),
+        "out_of_processes" => {
+            (Bad, format!("{it} lost half of its processes, because its server had none left"))
+        }
         "destroy" => (Neutral, format!("{it} was removed")),
         "pause" => (Neutral, format!("{it} was paused")),
         "unpause" => (Neutral, format!("{it} was resumed")),

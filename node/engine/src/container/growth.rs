@@ -1,0 +1,111 @@
+//! Within a rank, the task that has been growing gives way first.
+//!
+//! The kernel compares single processes, so an application that leaks many small workers would
+//! outlive a steady database. Its score is raised just enough to come before its peers.
+
+use super::ranking;
+use super::supervisor::{All, Supervisor};
+use crate::info::ContainerInfo;
+use actix::Addr;
+use shoal_model::ContainerId;
+use shoal_model::rank::Rank;
+use shoal_runtime::{Groups, Memory, NodeGroup, oom_score};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+type Trends = BTreeMap<ContainerId, Trend>;
+
+#[derive(Clone, Copy, Default)]
+struct Trend {
+    /// What the task needs beyond its reservation.
+    excess_bytes: u64,
+    /// Growth counts half as much at each later survey.
+    growth_bytes: u64,
+}
+
+struct Peer {
+    groups: Groups,
+    first_pid: i32,
+    growth_bytes: u64,
+}
+
+/// Runs for as long as the engine does. It surveys the tasks whenever the available memory has
+/// moved by a step, so a leak of days looks like one of seconds, and an idle node reads no task.
+pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup) {
+    let mut trends = Trends::new();
+    let mut surveyed: Option<Memory> = None;
+    while supervisor.connected() {
+        shoal_spawn::beat::pause(LOOK_PERIOD).await;
+        let memory = node.memory();
+        let is_due = surveyed.is_none_or(|last| {
+            (is_tight(last) || is_tight(memory))
+                && last.available_bytes.abs_diff(memory.available_bytes) > step_bytes(memory)
+        });
+        if is_due {
+            surveyed = Some(memory);
+            let Ok(entries) = supervisor.send(All).await else { return };
+            let infos: Vec<_> = entries.iter().map(|entry| entry.info()).collect();
+            let surveying = shoal_spawn::spawn_blocking(move || survey(&infos, memory, &trends));
+            trends = surveying.await.unwrap_or_default();
+        }
+    }
+}
+
+fn survey(infos: &[Arc<ContainerInfo>], memory: Memory, before: &Trends) -> Trends {
+    let mut trends = Trends::new();
+    for rank in [Rank::WithoutData, Rank::WithData] {
+        let mut peers = Vec::new();
+        for info in infos.iter().filter(|info| info.rank() == Some(rank)) {
+            let host = &info.config.host;
+            let Some(groups) = ranking::groups(info).filter(|_| host.oom_score_adj == 0) else {
+                continue;
+            };
+            let reserved_bytes = host.resources.memory_reservation_bytes.unsigned_abs();
+            let excess_bytes = groups.needed_bytes().saturating_sub(reserved_bytes);
+            let old = before.get(&info.id).copied().unwrap_or_default();
+            let growth_bytes = old.growth_bytes / 2 + excess_bytes.saturating_sub(old.excess_bytes);
+            trends.insert(info.id, Trend { excess_bytes, growth_bytes });
+            peers.push(Peer { groups, first_pid: info.state.pid.cast_signed(), growth_bytes });
+        }
+        peers.sort_by_key(|peer| peer.growth_bytes);
+        if let Some((grower, others)) = peers.split_last() {
+            let usual = oom_score::of(rank);
+            let raised = (usual + lead(grower, others, memory)).min(oom_score::of(Rank::Chore));
+            grower.rescore(usual, raised);
+            others.iter().for_each(|other| other.rescore(usual, usual));
+        }
+    }
+    trends
+}
+
+/// The points that put the grower's largest process a margin ahead of all of its peers'.
+fn lead(grower: &Peer, others: &[Peer], memory: Memory) -> i32 {
+    if !is_tight(memory) || grower.growth_bytes < step_bytes(memory) / 2 {
+        return 0;
+    }
+    let largest = others.iter().map(|other| other.groups.largest_process_bytes()).max();
+    let wanted_bytes = largest.map_or(0, |bytes| bytes + memory.margin_bytes());
+    let lacking_bytes = wanted_bytes.saturating_sub(grower.groups.largest_process_bytes());
+    i32::try_from(lacking_bytes * 1_000 / memory.total_bytes).unwrap_or(0)
+}
+
+impl Peer {
+    /// The first process has the score that was last given, even by an earlier daemon.
+    fn rescore(&self, usual: i32, score: i32) {
+        let last = oom_score::read(self.first_pid).unwrap_or(usual);
+        if last != usual || score != usual {
+            self.groups.score_processes(&[usual, last], score);
+        }
+    }
+}
+
+const fn is_tight(memory: Memory) -> bool {
+    memory.available_bytes < memory.total_bytes / 2
+}
+
+fn step_bytes(memory: Memory) -> u64 {
+    memory.margin_bytes() / 2
+}
