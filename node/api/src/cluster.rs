@@ -69,7 +69,11 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     if !only_looks(&request) {
         api.caller.require(Permission::Write, "this request")?;
     }
-    let _turn = api.turns.question(&api.caller).await;
+    let _turn = match request {
+        // The answer cancels builds, so a deployer must not be able to hold this question up.
+        ControlRequest::MayBuild(_) => None,
+        _ => api.turns.question(&api.caller).await,
+    };
     let answer = api.control.control(api.caller.actor()?, request).await?;
     // The first frame acknowledges a write, even if the stream breaks after it.
     let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };

@@ -7,12 +7,15 @@ use crate::caller::Caller;
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::{TryStreamExt as _, stream};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::HeaderValue;
 use http::header::CONTENT_LENGTH;
 use shoal_spawn::semaphores::{Permit, Semaphores};
 use shoal_transport::query::CallShares;
 use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use tokio::sync::Notify;
 
 /// For all clients of the read-only socket together.
 const READER_TURNS: usize = 8;
@@ -33,6 +36,8 @@ pub(crate) struct Turns {
     team: Semaphores<()>,
     identities: Semaphores<Arc<str>>,
     questions: Semaphores<Arc<str>>,
+    /// Held while a stream of the identity computes, and not while it waits.
+    streams: Semaphores<Arc<str>>,
     /// The builds of each identity, from the upload to the end. They leave the builder a turn for
     /// others, however many stacks the identity has.
     pub(crate) builds: Semaphores<Arc<str>>,
@@ -53,6 +58,7 @@ impl Turns {
             team: Semaphores::new(TEAM_TURNS),
             identities: Semaphores::new(IDENTITY_TURNS),
             questions: Semaphores::new(IDENTITY_QUESTIONS),
+            streams: Semaphores::new(1),
             builds: Semaphores::new(shoal_build::builds_at_once() * 3 / 4),
             node_calls: Arc::default(),
         }
@@ -77,6 +83,54 @@ impl Turns {
             return None;
         }
         Some(self.questions.take(Arc::clone(&caller.name)).await)
+    }
+
+    /// Makes all streams of one identity compute one after the other. Hundreds of them then delay
+    /// other callers and the node's heartbeats no more than one does.
+    pub(crate) fn paced(
+        self: &Arc<Self>,
+        caller: &Caller,
+        body: BoxStream<'static, Bytes>,
+    ) -> BoxStream<'static, Bytes> {
+        if caller.is_admin() {
+            return body;
+        }
+        let (turns, name) = (Arc::clone(self), Arc::clone(&caller.name));
+        let paced = PacedStream { turns, name, body, woken: Arc::default() };
+        stream::unfold(paced, PacedStream::next_piece).boxed()
+    }
+}
+
+struct PacedStream {
+    turns: Arc<Turns>,
+    name: Arc<str>,
+    body: BoxStream<'static, Bytes>,
+    woken: Arc<Woken>,
+}
+
+#[derive(Default)]
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+impl PacedStream {
+    async fn next_piece(mut self) -> Option<(Bytes, Self)> {
+        let waker = Waker::from(Arc::clone(&self.woken));
+        loop {
+            let turn = self.turns.streams.take(Arc::clone(&self.name)).await;
+            // All other work goes first, and the identity's other streams queue up meanwhile.
+            tokio::task::yield_now().await;
+            let polled = self.body.poll_next_unpin(&mut Context::from_waker(&waker));
+            drop(turn);
+            if let Poll::Ready(piece) = polled {
+                return Some((piece?, self));
+            }
+            self.woken.0.notified().await;
+        }
     }
 }
 
@@ -151,6 +205,21 @@ mod tests {
         let read = axum::body::to_bytes(long.pop().unwrap().into_body(), usize::MAX);
         assert_eq!(read.now_or_never().unwrap().unwrap().len(), 100_000);
         assert!(answer(100).is_some());
+    }
+
+    #[tokio::test]
+    async fn a_stream_waits_only_while_another_of_its_identity_computes() {
+        let turns = Arc::new(Turns::new());
+        let ready = |name: &str| turns.paced(&viewer(name), stream::iter([Bytes::new()]).boxed());
+        let ends = |mut body: BoxStream<'static, Bytes>| {
+            (0..9).any(|_| body.next().now_or_never().is_some())
+        };
+        let mut idle = turns.paced(&viewer("ann"), stream::pending().boxed());
+        assert!((0..9).all(|_| idle.next().now_or_never().is_none()));
+        let computing = turns.streams.try_take(Arc::from("ann")).unwrap();
+        assert!(!ends(ready("ann")) && ends(ready("bob")));
+        drop(computing);
+        assert!(ends(ready("ann")));
     }
 
     #[test]
