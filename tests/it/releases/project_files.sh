@@ -8,6 +8,7 @@ idle='image: busybox, command: sleep 1000, stop_signal: SIGKILL'
 quick='update_config: {monitor: 100ms}'
 task_of() { docker service ps -qf desired-state=running "$1"; }
 run_in() { shoal svc exec "$1" sh -ec "$2"; }
+files_of() { docker service inspect -f '{{(index .Spec.TaskTemplate.ContainerSpec.Mounts 0).Source}}' "$1"; }
 dan() { as dan shoal "$@"; }
 
 travelling() {
@@ -55,14 +56,23 @@ END
     rm site/notes
 
     # A change replaces only the tasks that mount it, and a rollback undoes it.
-    local cdn; cdn=$(task_of shop_cdn)
+    local cdn one two; one=$(files_of shop_web); cdn=$(task_of shop_cdn)
     echo two >../outside.conf
     dan deploy --allow-read ..
     is two run_in shop_web 'cat /etc/app.conf'
     is "$cdn" task_of shop_cdn
     has 'changed project files' shoal stack history shop
+    two=$(files_of shop_web)
     dan stack rollback shop
     is one run_in shop_web 'cat /etc/app.conf'
+
+    # A deployer puts other files behind the tag of these.
+    echo one >../outside.conf; chmod 400 ../outside.conf
+    sed "s|\"./app.conf:/etc/app.conf\"|{type: image, source: '${one%@*}@${two#*@}', target: /etc/app.conf}|" compose.yaml >forged.yaml
+    dan deploy -c forged.yaml
+    is two run_in shop_web 'cat /etc/app.conf'
+    has '(1 file, 4B), changed' shoal deploy --allow-read ..
+    is "$one" files_of shop_web
 
     refused 'use `shoal stack deploy`' docker stack deploy --resolve-image never -c compose.yaml shop
     is "$cdn" task_of shop_cdn

@@ -1,7 +1,7 @@
 //! Gives the user's files and variables to the conversion.
 
 use super::objects::{check_name, warn};
-use super::project::Paths;
+use super::project::{Paths, StoredFiles};
 use super::{discovery, variables};
 use crate::args::stack::{ConfigArgs, DeployArgs, FileFlags, VariableChoice};
 use crate::client::Client;
@@ -47,7 +47,8 @@ pub(super) struct Loaded {
 pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> Result<Loaded> {
     check_name(&name)?;
     let (basis, stored) = tokio::try_join!(basis(client, &name), env::stored(client, &name))?;
-    let load = |choice| load(args, &name, &basis, &stored, choice);
+    let stored_files = StoredFiles::of(client, &basis).await;
+    let load = |choice| load(args, &name, (&basis, &stored_files), &stored, choice);
     let (mut loaded, mut taken) = load(args.variables.unwrap_or(VariableChoice::Local))?;
     loaded.stack.warnings.iter().for_each(warn);
     if !stored.available {
@@ -74,7 +75,7 @@ pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> R
 fn load(
     args: &DeployArgs,
     name: &str,
-    basis: &StackBasis,
+    (basis, stored_files): (&StackBasis, &StoredFiles),
     stored: &StackVariables,
     choice: VariableChoice,
 ) -> Result<(Loaded, Taken)> {
@@ -93,7 +94,7 @@ fn load(
     let mut mask = Mask::new(name, stored, &project.fillings(name));
     masking::install((!args.wait.show_values).then(|| mask.clone()));
     let folder = folder_of(&input);
-    let paths = Paths::settle(&mut project, (name, basis), &folder, args)?;
+    let paths = Paths::settle(&mut project, (name, basis, stored_files), &folder, args)?;
     let stack = compose::convert(&project, name, basis, true);
     let stack = stack.inspect_err(|_| project.warnings().iter().for_each(warn))?;
     let taken = project.taken(&stack)?;

@@ -26,6 +26,8 @@ use std::path::Path;
 use std::sync::Arc;
 use survey::{Found, Survey};
 
+pub(super) use parcel::StoredFiles;
+
 /// What the paths of a project have become.
 #[derive(Clone, Default)]
 pub(super) struct Paths {
@@ -48,7 +50,7 @@ impl Paths {
     /// Decides what each path becomes, and tells `project`. `folder` is the project's real path.
     pub(super) fn settle(
         project: &mut Project<'_>,
-        (stack, basis): (&str, &StackBasis),
+        (stack, basis, stored): (&str, &StackBasis, &StoredFiles),
         folder: &Path,
         args: &DeployArgs,
     ) -> Result<Self> {
@@ -70,6 +72,7 @@ impl Paths {
             project,
             stack,
             basis,
+            stored,
             folder,
             args,
             bound: &bound,
@@ -127,6 +130,7 @@ struct Sorting<'a, 'b> {
     project: &'a Project<'b>,
     stack: &'a str,
     basis: &'a StackBasis,
+    stored: &'a StoredFiles,
     folder: &'a Path,
     args: &'a DeployArgs,
     bound: &'a [BoundPath],
@@ -210,7 +214,8 @@ impl Sorting<'_, '_> {
                 &format!("write `x-paths: {{{name}: files}}`, or `data` or `host`"),
             )?;
         }
-        let parcel = Parcel::pack(self.stack, name, survey, &self.paths.checkout, before)?;
+        let parcel =
+            Parcel::pack(self.stack, name, survey, &self.paths.checkout, (before, self.stored))?;
         let source = PathSource::Files(parcel.image.clone());
         let is_news = before != Some(&source);
         let is_emptied = is_news && before.is_some() && survey.found == Found::Placeholders;

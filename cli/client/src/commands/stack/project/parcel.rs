@@ -4,14 +4,16 @@ use super::survey::Survey;
 use crate::checkout::Checkout;
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, future, stream};
 use hyper::body::Bytes;
 use shoal_compose::PathSource;
 use shoal_model::hash::sha256;
-use shoal_model::project_files::{CONTENT, repository};
+use shoal_model::project_files::{CONTENT, repository, repository_of};
 use shoal_tree::local::Node;
 use shoal_tree::{Entry, TarWriter, TreeNode as _, join, path_of};
-use shoal_wire::v1::stack::{FilesQuery, UPLOAD_FILES};
+use shoal_wire::docker::image::ImageInspect;
+use shoal_wire::v1::stack::{FilesQuery, StackBasis, UPLOAD_FILES};
+use std::collections::BTreeMap;
 use std::io::{self, BufReader};
 
 /// The paths that are sent at a time.
@@ -20,10 +22,34 @@ pub(super) const AT_ONCE_MAX: usize = 8;
 const TAG_DIGITS: usize = 20;
 const PIECE_BYTES: usize = 256 << 10;
 
+/// The hashes of the layers of those images of a stack's files that the manager has. Any deployer
+/// can choose a tag, so only these show what is in an image.
+pub(crate) struct StoredFiles(BTreeMap<String, Vec<String>>);
+
+impl StoredFiles {
+    pub(crate) async fn of(client: &Client, basis: &StackBasis) -> Self {
+        let mut layers = BTreeMap::new();
+        for some in basis.path_sources.chunks(AT_ONCE_MAX) {
+            let mut asked = Vec::new();
+            for image in some.iter().filter(|source| repository_of(source).is_some()) {
+                asked.push(async move {
+                    let call = client.get(&["images", image.as_str(), "json"]);
+                    let found: ImageInspect = call.json().await.ok()?;
+                    Some((image.clone(), found.root_fs.layers))
+                });
+            }
+            layers.extend(future::join_all(asked).await.into_iter().flatten());
+        }
+        Self(layers)
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Parcel {
     /// The name of its image. It has a digest if the stack has these files already.
     pub(super) image: String,
+    /// The manager has that image, and its only layer is the archive.
+    is_stored: bool,
     query: FilesQuery,
     archive: Bytes,
 }
@@ -35,17 +61,26 @@ impl Parcel {
         path: &str,
         survey: &Survey,
         checkout: &Checkout,
-        before: Option<&PathSource>,
+        (before, stored): (Option<&PathSource>, &StoredFiles),
     ) -> Result<Self> {
         let archive = archive(survey, checkout).map_err(CliError::file("pack", &survey.real))?;
-        let tag = sha256(&archive).hex()[..TAG_DIGITS].to_owned();
+        let hash = sha256(&archive);
+        let tag = hash.hex()[..TAG_DIGITS].to_owned();
         let name = format!("{}:{tag}", repository(stack, path));
-        let image = match before {
-            Some(PathSource::Files(pinned)) if pinned.starts_with(&name) => pinned.clone(),
-            _ => name,
+        let (image, is_stored) = match before {
+            Some(PathSource::Files(pinned)) if pinned.starts_with(&format!("{name}@")) => {
+                match stored.0.get(pinned) {
+                    Some(layers) if *layers == [hash.to_string()] => (pinned.clone(), true),
+                    Some(_) => (name, false),
+                    // The upload brings the true digest.
+                    None => (pinned.clone(), false),
+                }
+            }
+            _ => (name, false),
         };
         Ok(Self {
             image,
+            is_stored,
             query: FilesQuery { path: path.to_owned(), tag },
             archive: archive.into(),
         })
@@ -53,8 +88,7 @@ impl Parcel {
 
     /// Sends the files unless the manager has them, and returns their image with its digest.
     pub(super) async fn send(&self, client: &Client, stack: &str) -> Result<String> {
-        let is_pinned = self.image.contains('@');
-        if is_pinned && client.get(&["images", &self.image, "json"]).send().await.is_ok() {
+        if self.is_stored {
             return Ok(self.image.clone());
         }
         let pieces = self.archive.chunks(PIECE_BYTES);
