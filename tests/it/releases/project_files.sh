@@ -53,6 +53,8 @@ END
     refused 'outside of the project' dan deploy
     printf 'SQLite format 3\0' >site/notes
     refused '`notes` in it belongs to a database of this machine' dan deploy --allow-read ..
+    echo private >site/notes
+    refused '`./site`: git does not track it, and it would be sent' shoal deploy --allow-read ..
     rm site/notes
 
     # A change replaces only the tasks that mount it, and a rollback undoes it.

@@ -218,12 +218,8 @@ impl Sorting<'_, '_> {
             Parcel::pack(self.stack, name, survey, &self.paths.checkout, (before, self.stored))?;
         let source = PathSource::Files(parcel.image.clone());
         let is_news = before != Some(&source);
-        let is_emptied = is_news && before.is_some() && survey.found == Found::Placeholders;
-        if is_emptied && !self.stated.contains_key(name) {
-            return Err(CliError::Refused(format!(
-                "the stack has files from it, but here it has none: fetch them, or write \
-                 `x-paths: {{{name}: files}}`"
-            )));
+        if before.is_some_and(|it| !parcel.is_known_to(it)) && !self.stated.contains_key(name) {
+            check_change(name, &survey.found)?;
         }
         let state = match (before, is_news) {
             (None, _) => "new",
@@ -260,6 +256,23 @@ impl Sorting<'_, '_> {
 
     fn remembered(&self, name: &str) -> Option<PathSource> {
         self.project.remembered(self.stack, self.basis, name)
+    }
+}
+
+/// Checks new content of a path that the stack remembers as files. Any deployer can make it
+/// remember that, so it is not this user's word for sending a folder.
+fn check_change(name: &str, found: &Found) -> Result<()> {
+    let way_out = format!("write `x-paths: {{{name}: files}}`");
+    match found {
+        Found::Placeholders => Err(CliError::Refused(format!(
+            "the stack has files from it, but here it has none: fetch them, or {way_out}"
+        ))),
+        Found::Untracked => agree(
+            name,
+            "git does not track it, and it would be sent in place of the stack's files",
+            &format!("{way_out}, or `data` for a new, empty volume"),
+        ),
+        _ => Ok(()),
     }
 }
 

@@ -86,6 +86,12 @@ impl Parcel {
         })
     }
 
+    /// Whether the source is named after these files. Whoever has named it knows them already.
+    pub(super) fn is_known_to(&self, source: &PathSource) -> bool {
+        let start = format!(":{}", &self.query.tag[..TAG_DIGITS]);
+        matches!(source, PathSource::Files(image) if image.contains(&start))
+    }
+
     /// Sends the files unless the manager has them, and returns their image with its digest.
     pub(super) async fn send(&self, client: &Client, stack: &str) -> Result<String> {
         if self.is_stored {
