@@ -38,6 +38,9 @@ END
     run_in shop_app 'echo cat >/up/photo'
     is 'hello cat' run_in shop_cdn '/www/run; cat /www/uploads/photo; test -L /www/link -a ! -e /www/link'
     refused Read-only run_in shop_cdn 'touch /www/run'
+    docker service create -d --name writer --restart-condition none --constraint node.role==manager --mount "type=image,source=$(files_of shop_cdn),target=/www" busybox true
+    soon has 'were sent as read-only' docker service ps --no-trunc writer
+    docker service rm writer
     lacks sha256 as eve docker service inspect -f '{{json .Spec.TaskTemplate.ContainerSpec.Mounts}}' shop_web
     has '"./app.conf:/etc/app.conf"' shoal stack history --show 1 shop
     shoal stack config >merged.yaml
@@ -134,6 +137,8 @@ writing() {
     run_in wiki_app 'echo row >/conf/pages; echo edited >/motd'
     soon has 'were written to on node `manager1`' shoal svc explain wiki_app
 
+    sed 's|:/motd|&:ro|' compose.yaml >read-only.yaml
+    refused 'has written `/motd`, and would lose that' shoal deploy -c read-only.yaml
     chmod 600 motd
     refused 'has written `/motd`, and would lose that' shoal deploy
     echo two >motd

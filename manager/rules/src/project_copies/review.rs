@@ -92,8 +92,8 @@ impl<'a> Review<'a> {
         let ways_out = self.ways_out(copy, written, path.map(String::as_str));
         match path {
             Some(path) if is_refused => Err(Failure::precondition(format!(
-                "{fact}, and would lose that, because the content or the modes of `{path}` have \
-                 changed here. {ways_out}, or add `--ignore-existing-data` this once"
+                "{fact}, and would lose that, because the content, the modes or the `:ro` of \
+                 `{path}` have changed here. {ways_out}, or add `--ignore-existing-data` this once"
             ))),
             None if is_refused => Err(Failure::precondition(format!(
                 "{fact}, and would lose that, because the mount has another source now. {ways_out}"

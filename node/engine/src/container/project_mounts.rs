@@ -21,6 +21,9 @@ use shoal_tree::{Node, Root};
 use std::io;
 use std::path::Path;
 
+/// The client ends the tag with this if all mounts of the files are read-only.
+const READ_ONLY_MARK: &str = "-ro";
+
 /// Turns the mounts of project files into those of their copies. A container that is no task, such
 /// as that of a rehearsal, gets copies of its own.
 pub(super) fn redirect(
@@ -34,6 +37,11 @@ pub(super) fn redirect(
         }
         if !point.subpath.is_empty() {
             return Err(EngineError::invalid("mount config", "project files have no subpath"));
+        }
+        let tagged = point.name.split('@').next().unwrap_or_default();
+        if point.writable && tagged.ends_with(READ_ONLY_MARK) {
+            let why = "these project files were sent as read-only: deploy them without `:ro`";
+            return Err(EngineError::invalid("mount config", why));
         }
         let image = env.images.resolve(&point.name);
         point.image_id = image.map_err(|err| resolve_error(&point.name, err))?.id.to_string();

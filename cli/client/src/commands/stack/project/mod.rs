@@ -215,7 +215,7 @@ impl Sorting<'_, '_> {
             )?;
         }
         let parcel =
-            Parcel::pack(self.stack, name, survey, &self.paths.checkout, (before, self.stored))?;
+            Parcel::pack(self.stack, path, survey, &self.paths.checkout, (before, self.stored))?;
         let source = PathSource::Files(parcel.image.clone());
         let is_news = before != Some(&source);
         if before.is_some_and(|it| !parcel.is_known_to(it)) && !self.stated.contains_key(name) {

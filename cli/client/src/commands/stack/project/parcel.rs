@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::error::{CliError, Result};
 use futures_util::{StreamExt as _, future, stream};
 use hyper::body::Bytes;
-use shoal_compose::PathSource;
+use shoal_compose::{BoundPath, PathSource};
 use shoal_model::hash::sha256;
 use shoal_model::project_files::{CONTENT, repository, repository_of};
 use shoal_tree::local::Node;
@@ -20,6 +20,9 @@ use std::io::{self, BufReader};
 pub(super) const AT_ONCE_MAX: usize = 8;
 /// The digits of the archive's hash in the tag of its image.
 const TAG_DIGITS: usize = 20;
+/// Ends the tag of files that no service may write. Nodes mount those only read-only, so no earlier
+/// task has written to their copy.
+const READ_ONLY_MARK: &str = "-ro";
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The hashes of the layers of those images of a stack's files that the manager has. Any deployer
@@ -58,15 +61,16 @@ impl Parcel {
     /// Reads the files, so that a later change can't get in between the plan and the upload.
     pub(super) fn pack(
         stack: &str,
-        path: &str,
+        path: &BoundPath,
         survey: &Survey,
         checkout: &Checkout,
         (before, stored): (Option<&PathSource>, &StoredFiles),
     ) -> Result<Self> {
         let archive = archive(survey, checkout).map_err(CliError::file("pack", &survey.real))?;
         let hash = sha256(&archive);
-        let tag = hash.hex()[..TAG_DIGITS].to_owned();
-        let name = format!("{}:{tag}", repository(stack, path));
+        let mark = if path.is_writable { "" } else { READ_ONLY_MARK };
+        let tag = format!("{}{mark}", &hash.hex()[..TAG_DIGITS]);
+        let name = format!("{}:{tag}", repository(stack, &path.name));
         let (image, is_stored) = match before {
             Some(PathSource::Files(pinned)) if pinned.starts_with(&format!("{name}@")) => {
                 match stored.0.get(pinned) {
@@ -81,7 +85,7 @@ impl Parcel {
         Ok(Self {
             image,
             is_stored,
-            query: FilesQuery { path: path.to_owned(), tag },
+            query: FilesQuery { path: path.name.clone(), tag },
             archive: archive.into(),
         })
     }
