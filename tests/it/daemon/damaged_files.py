@@ -70,6 +70,8 @@ RULES = {
     "volume-sent": (OTHER, rf"volumes/[^/]+/sent\.{ID}\.{ID}\.[0-9]+\.[0-9]+"),
     # The same holds for this one, which `backups.sh` tests.
     "volume-backed-up": (OTHER, r"volumes/[^/]+/backed-up\.[0-9]+"),
+    # Without it a copy of project files counts as written, and is kept.
+    "volume-hashes": (OTHER, "volumes/[^/]+/sent-hashes"),
     "received": (STATE, "volumes/[^/]+/received"),
     "volume-content": (OTHER, rf"(volumes/[^/]+|copies/{ID}/{ID})/(_data/|fs/|btrfs\.img)"),
     "copy": (STATE, f"copies/{ID}/record"),

@@ -8,7 +8,7 @@ idle='image: busybox, command: sleep 1000, stop_signal: SIGKILL'
 quick='update_config: {monitor: 100ms}'
 task_of() { docker service ps -qf desired-state=running "$1"; }
 run_in() { shoal svc exec "$1" sh -ec "$2"; }
-files_of() { docker service inspect -f '{{(index .Spec.TaskTemplate.ContainerSpec.Mounts 0).Source}}' "$1"; }
+files_of() { docker service inspect -f '{{range .Spec.TaskTemplate.ContainerSpec.Mounts}}{{if eq .Type "image"}}{{.Source}}{{end}}{{end}}' "$1"; }
 dan() { as dan shoal "$@"; }
 
 travelling() {
@@ -134,7 +134,12 @@ writing() {
     echo "services: {app: {image: busybox, command: sleep 1000, stop_signal: SIGCONT, stop_grace_period: 3s, volumes: ['./conf:/conf', './motd:/motd'], deploy: {$quick}}}" >compose.yaml
     git init -q; git add -A
     shoal deploy
-    run_in wiki_app 'echo row >/conf/pages; echo edited >/motd'
+
+    # Neither depth nor a file's old time hides a write.
+    run_in wiki_app 'mkdir -p /conf/$(yes b/ | head -300 | tr -d "\n")'
+    has 'has written `/conf/b`' shoal deploy --plan
+    run_in wiki_app 'rm -r /conf/b; echo row >/conf/pages'
+    run_in wiki_app 'cp -p /motd /before; echo edited >/motd; touch -r /before /motd'
     soon has 'were written to on node `manager1`' shoal svc explain wiki_app
 
     sed 's|:/motd|&:ro|' compose.yaml >read-only.yaml

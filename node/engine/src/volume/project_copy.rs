@@ -3,20 +3,32 @@
 //!
 //! The copy of a folder is the whole volume, and that of a file is [`CONTENT`] in it. Each file
 //! gets a time just before the volume's creation. So a web server's caches notice a new version,
-//! and a file with another time is one that a container has written.
+//! and a file with another time is one that a container has written. A container can also
+//! set that time, so [`HASHES_FILE`] has the last word.
 
 use crate::info::VolumeInfo;
 use nix::fcntl::AtFlags;
 use nix::unistd::fchownat;
-use shoal_model::project_files::{CONTENT, Written};
-use shoal_tree::{Clash, Entry, Extractor, Kind, Node, Packer, Root};
-use std::fs::{self, Permissions};
-use std::io::{self, BufRead};
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use shoal_model::digest::Algorithm;
+use shoal_model::hash::Hasher;
+use shoal_model::project_files::{BYTES_MAX, CONTENT, ENTRIES_MAX, Written};
+use shoal_tree::{Clash, Entry, Extractor, Kind, Node, Packer, Root, TreeNode as _, path_of};
+use std::collections::BTreeSet;
+use std::fs::{self, File, Permissions};
+use std::io::{self, BufRead, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 /// Python writes this beside all code that it runs, and makes it again when it is gone.
 const PYTHON_CACHE: &[u8] = b"__pycache__";
+
+/// Lies beside the volume's data, and has a line for each file as it was sent. Its own time is one
+/// at which the copy had no other files. Without it, the copy counts as written, and so is kept.
+const HASHES_FILE: &str = "sent-hashes";
+
+/// No walk goes deeper, so nothing below that was sent.
+const DEPTH_MAX: usize = 256;
 
 /// Copies `content` into the empty directory `to`, which becomes the data of `volume`.
 pub(crate) fn fill(content: &Node, to: &Path, volume: &VolumeInfo) -> io::Result<()> {
@@ -38,23 +50,76 @@ pub(crate) fn fill(content: &Node, to: &Path, volume: &VolumeInfo) -> io::Result
     } else {
         packer.add(CONTENT.as_bytes(), content)?;
     }
-    extractor.finish()
+    extractor.finish()?;
+    let mut hashes = Vec::new();
+    root.top()?.walk(&mut |path, node| {
+        if has_content(node) {
+            writeln!(hashes, "{}", hash_of(path, node)?)?;
+        }
+        Ok(true)
+    })?;
+    fs::write(volume.mountpoint.with_file_name(HASHES_FILE), hashes)
 }
 
-/// A file that a container has written. New owners and modes don't count, nor do empty
-/// folders and mount points.
+/// A file that a container has written, or a folder that it has made too large to search. New
+/// owners and modes don't count, nor do empty folders and mount points.
 pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<Written>> {
+    // The kernel's clock for files lags a little.
+    let began = SystemTime::now() - Duration::from_secs(1);
+    let record = volume.mountpoint.with_file_name(HASHES_FILE);
+    let (lines, checked_at) = match fs::read(&record) {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => (Vec::new(), i64::MIN),
+        lines => (lines?, fs::metadata(&record)?.mtime()),
+    };
+    let sent: BTreeSet<&[u8]> = lines.split(|byte| *byte == b'\n').collect();
+    // Only those files are read that the kernel has seen change, or whose folder may have moved.
+    let mut touched: Option<PathBuf> = None;
+    let mut entries = 0_u64;
     let mut found = None;
     Root::open(&volume.mountpoint)?.top()?.walk(&mut |path, node| {
-        let is_original = node.stat.st_mtime == original_time(volume);
+        if found.is_some() || path.is_empty() {
+            return Ok(found.is_none());
+        }
+        if !touched.as_ref().is_some_and(|outer| path_of(path).starts_with(outer)) {
+            touched = (node.stat.st_ctime >= checked_at).then(|| path_of(path).to_path_buf());
+        }
+        entries += 1;
         let is_mount_point = (node.stat.st_mtime, node.stat.st_size) == (0, 0);
-        let has_content = matches!(node.kind(), Some(Kind::File | Kind::Symlink));
-        if found.is_none() && has_content && !is_original && !is_mount_point {
-            found = Some(String::from_utf8_lossy(path).into_owned());
+        if entries > 2 * ENTRIES_MAX || (node.is_dir() && is_deepest(path)) {
+            found = path_of(path).iter().next().map(|top| top.to_string_lossy().into_owned());
+        } else if has_content(node) && !is_mount_point {
+            let is_original = node.stat.st_mtime == original_time(volume)
+                && (touched.is_none() || sent.contains(hash_of(path, node)?.as_bytes()));
+            found = (!is_original).then(|| String::from_utf8_lossy(path).into_owned());
         }
         Ok(found.is_none() && !path.ends_with(PYTHON_CACHE))
     })?;
+    if found.is_none() {
+        // If this fails, the next search only reads more.
+        drop(File::open(&record).and_then(|file| file.set_modified(began)));
+    }
     Ok(found.map(|path| if path == CONTENT { Written::File } else { Written::InFolder(path) }))
+}
+
+fn has_content(node: &Node) -> bool {
+    matches!(node.kind(), Some(Kind::File | Kind::Symlink))
+}
+
+fn is_deepest(path: &[u8]) -> bool {
+    path_of(path).iter().count() >= DEPTH_MAX
+}
+
+/// Covers the place, the kind and the content of a file or a link.
+fn hash_of(path: &[u8], node: &Node) -> io::Result<String> {
+    let mut hasher = Hasher::new(Algorithm::Sha256);
+    hasher.write_all(path)?;
+    hasher.write_all(&[0, u8::from(node.is_file())])?;
+    if node.is_file() {
+        io::copy(&mut node.open()?.take(BYTES_MAX + 1), &mut hasher)?;
+    } else {
+        hasher.write_all(&node.link_target()?)?;
+    }
+    Ok(hasher.finish().hex().to_owned())
 }
 
 /// Makes a mount point that is missing. A file is dated 1970, unlike one that a container makes.
@@ -80,7 +145,7 @@ pub(crate) fn hand_over(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
         if !path.is_empty() && node.stat.st_uid == 0 {
             give(node)?;
         }
-        Ok(true)
+        Ok(!is_deepest(path))
     })?;
     // The directory comes last, so that the work is repeated after a crash.
     Ok(give(&top)?)
