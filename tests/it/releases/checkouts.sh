@@ -94,6 +94,8 @@ in_project first
 git pull -q ../clone002 main
 has 'Nothing has changed' ann deploy
 has 'a new build of shop-web' ann deploy --plan -c compose.yaml -c <(echo 'services: {web: {privileged: true}}')
+refused 'builds of deployers' ann deploy -c compose.yaml -c <(echo 'services: {web: {image: stack.invalid/shop/shop-web}}')
+has 'A deployer has built' ann deploy --plan
 has 'From version 1 to 2' ann stack diff 1 2
 ann rollback
 is one ann svc exec web cat /www/index.html

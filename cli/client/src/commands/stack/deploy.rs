@@ -125,15 +125,21 @@ async fn keep_images(
         return Ok(BTreeSet::new());
     }
     let mut kept = kept_images::find(client, stack, due, present, versions).await;
-    // A stamp is only the word of whoever has deployed. So a deployer's image stays only in
-    // services that an admin leaves as they are, and never gets more rights.
-    if kept.iter().any(Kept::is_anothers) && client.is_admin().await? {
+    // A stamp is only the word of whoever has deployed, and any deployer can add one. So an image
+    // stays only in services that an admin leaves as they are, and never gets more rights.
+    if !kept.is_empty() && client.is_admin().await? {
         let mut trial = stack.clone();
         kept.iter().for_each(|kept| kept.apply(&mut trial));
         let same = unchanged(client, trial, present, versions).await.unwrap_or_default();
-        kept.retain(|it| {
-            !it.is_anothers() || it.running.iter().all(|spec| same.contains(&spec.name))
-        });
+        let stays = |kept: &Kept<'_>| kept.running.iter().all(|spec| same.contains(&spec.name));
+        for kept in kept.iter().filter(|kept| kept.is_anothers() && !args.wait.quiet) {
+            let next = match stays(kept) {
+                true => "`shoal stack history` says who",
+                false => "you change its services, so it is built again from your files",
+            };
+            eprintln!("A deployer has built what runs as {}; {next}", kept.build.title());
+        }
+        kept.retain(stays);
     }
     kept_images::drop_entangled(&mut kept, due);
     kept.iter().for_each(|kept| kept.apply(stack));

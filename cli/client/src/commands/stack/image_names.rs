@@ -7,10 +7,11 @@ use super::images::exists;
 use super::objects;
 use crate::client::Client;
 use crate::commands::build::name_in_stack;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use futures_util::future::join_all;
 use shoal_compose::{LABEL_IMAGE, Pull, Service, Stack};
 use shoal_model::reference::Reference;
+use shoal_model::stack_images::stack_of;
 use shoal_wire::docker::mount::MountType;
 use std::collections::BTreeMap;
 
@@ -22,8 +23,11 @@ type Names = BTreeMap<Reference, String>;
 pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) -> Result<()> {
     let builds = stack.services.iter().any(|service| service.build.is_some());
     build_where_renamed(client, stack).await?;
-    if !builds || client.is_admin().await? {
+    if !builds {
         return Ok(());
+    }
+    if client.is_admin().await? {
+        return check_admins_names(stack);
     }
     let mut names = built_names(stack)?;
     if no_build {
@@ -31,6 +35,24 @@ pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) ->
         names = names.into_iter().zip(found).filter_map(|(name, is)| is.then_some(name)).collect();
     }
     rename(stack, &names);
+    Ok(())
+}
+
+/// A build under a stack's name uses the images and the cache of that stack's deployers, and a
+/// variable that they have stored may have given the name.
+fn check_admins_names(stack: &Stack) -> Result<()> {
+    for service in &stack.services {
+        let mut tags = service.build.iter().flat_map(|build| &build.tags);
+        if let Some(tag) =
+            tags.find(|tag| Reference::parse(tag).is_ok_and(|it| stack_of(&it).is_some()))
+        {
+            return Err(CliError::Refused(format!(
+                "{}: `{tag}` is a name for the builds of deployers: give the image another. If a \
+                 variable gives it, `shoal env ls` and `shoal audit` show where that is from",
+                service.place
+            )));
+        }
+    }
     Ok(())
 }
 
