@@ -84,8 +84,9 @@ fn stack(
         wire::Dialect::Compose => Dialect::Compose,
     };
     top.take(extensions::PATHS);
-    // The client has chosen its target by now, so they are only checked.
-    targets::read(top.take(keys::TARGETS).filter(|node| !node.is_standalone()));
+    // The client has chosen its target by now, so they are only checked. The project's own name
+    // is no longer known, because the stack's has taken its place.
+    targets::read(top.take(keys::TARGETS).filter(|node| !node.is_standalone()), "");
     let written = top.entries("services");
     if let Some((_, node)) = written.get(SERVICES_MAX) {
         return Err(node.error(format!("a stack has at most {SERVICES_MAX} services")));

@@ -111,8 +111,10 @@ pub struct Heading {
 pub fn heading(input: &Input<'_>) -> Result<Heading> {
     let report = Rc::new(Report::default());
     let root = Loader::new(input, report.clone()).heading();
-    let read =
-        |root: Node| Heading { name: name_of(&root), targets: targets::read(root.get(TARGETS)) };
+    let read = |root: Node| Heading {
+        name: name_of(&root),
+        targets: targets::read(root.get(TARGETS), &name_of(&root)),
+    };
     report.verdict(root.map(read))
 }
 

@@ -6,6 +6,8 @@ use crate::node::Node;
 use crate::read::flag;
 use std::path::PathBuf;
 
+const TARGETS_MAX: usize = 1_000;
+
 /// A cluster and a stack, under a name such as `production`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Target {
@@ -22,12 +24,28 @@ pub struct Target {
     pub is_default: bool,
 }
 
-/// The targets that are right. The others are reported.
-pub(crate) fn read(section: Option<&Node>) -> Vec<Target> {
+impl Target {
+    /// Whether both may be one stack. A target without a cluster may be on any.
+    fn overlaps(&self, other: &Self, project: &str) -> bool {
+        self.stack.as_deref().unwrap_or(project) == other.stack.as_deref().unwrap_or(project)
+            && self.cluster.as_ref().zip(other.cluster.as_ref()).is_none_or(|(own, its)| own == its)
+    }
+}
+
+/// The targets that are right. The others are reported. `project` is the name of the project.
+pub(crate) fn read(section: Option<&Node>, project: &str) -> Vec<Target> {
     let entries = section.and_then(|node| node.reported(node.entries())).unwrap_or_default();
-    let mut all = Vec::new();
+    let mut all = Vec::<Target>::new();
     let mut default = None;
     for &(name, node) in &entries {
+        if all.len() == TARGETS_MAX {
+            node.refuse(format!("a project has at most {TARGETS_MAX} targets"));
+            break;
+        }
+        if !name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter)) {
+            node.refuse("the name of a target has only letters, digits, `-`, `_` and `.`");
+            continue;
+        }
         let target = Fields::whole(node, |fields| Target {
             name: name.to_owned(),
             place: node.place(),
@@ -42,6 +60,12 @@ pub(crate) fn read(section: Option<&Node>) -> Vec<Target> {
         {
             node.refuse(format!("`{other}` is the default too: only one target can be"));
         }
+        if let Some(other) = all.iter().find(|other| other.overlaps(&target, project)) {
+            let other = &other.name;
+            node.refuse(format!(
+                "it would overwrite `{other}`: give each its own `stack` or `cluster`"
+            ));
+        }
         all.push(target);
     }
     all
@@ -51,6 +75,7 @@ pub(crate) fn read(section: Option<&Node>) -> Vec<Target> {
 fn filled(node: &Node) -> Result<String> {
     match node.name()? {
         "" => Err(node.error("it is empty: write a name, or set its variable")),
+        name if name.contains(char::is_control) => Err(node.expected("a name")),
         name => Ok(name.to_owned()),
     }
 }

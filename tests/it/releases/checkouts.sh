@@ -54,14 +54,19 @@ commit 'Open the shop'
 ann deploy >../said 2>&1 || fail "$(cat ../said)"
 is "Stack shop on cluster live ($DOCKER_HOST), target production, from compose.yaml" head -n 1 ../said
 has 'service trial_web: create' ann deploy --plan --target staging
+SHOAL_TARGET=staging has 'Stack trial on' ann deploy --plan
+refused 'use --target staging' ann rollback staging
+refused 'would overwrite `production`' ann deploy -c compose.yaml -c <(echo 'x-targets: {staging: {stack: shop}}')
+refused 'only letters' ann deploy -c <(printf '%s\n' 'x-targets: {"a\e[2K": {}}')
 refused 'none of your contexts' ann deploy --target foreign
 refused 'Stack shop on cluster other' ann --context other deploy
 SHOAL_HOST=unix:///elsewhere refused 'Stack shop on unix:///elsewhere' ann deploy
 refused 'add --context live' ann system prune -f
 
 # Short names, also from a folder below.
-cd conf
+cd conf || exit
 has shop_web ann stack ps
+refused 'shoal svc exec web' ann exec web true
 soon has serving ann logs web
 has serving ann logs
 refused 'no service `wbe`' ann logs wbe

@@ -88,7 +88,20 @@ async fn on_daemon(client: &Client, mut command: Command, folder: &Folder) -> Re
         Command::Network(command) => network::dispatch(client, command).await,
         Command::Net(command) => net::dispatch(client, command).await,
         Command::OnContainer(action) | Command::Container(ContainerCommand::Action(action)) => {
-            on_container(client, action).await
+            let named = match &action {
+                ContainerAction::Exec(args) => Some(("exec", args.container.clone())),
+                ContainerAction::Restart(args) => {
+                    args.names.first().map(|it| ("restart", it.clone()))
+                }
+                _ => None,
+            };
+            let outcome = on_container(client, action).await;
+            if let Some((verb, name)) = named
+                && !matches!(outcome, Ok(()) | Err(CliError::Exit(_)))
+            {
+                folder.suggest_service(client, verb, &name).await;
+            }
+            outcome
         }
         Command::Ps(args) | Command::Container(ContainerCommand::Ls(args)) => {
             container::ps(client, args).await

@@ -40,6 +40,10 @@ pub(crate) fn enter(Cli { flags, command, .. }: &mut Cli) -> Result<Folder> {
     if let Command::Deploy { target: Some(name), .. } = command {
         flags.target = Some(name.clone());
     }
+    let takes_target = matches!(Relation::of(command, true), Relation::Follows | Relation::Reads);
+    if flags.target.is_none() && takes_target && program_name() != "docker" {
+        flags.target = variable("SHOAL_TARGET");
+    }
     let relation = Relation::of(command, flags.target.is_some());
     if flags.target.is_some() && matches!(relation, Relation::None | Relation::Stays) {
         let text = "this command never follows a project's target: use --context";
@@ -110,6 +114,14 @@ impl Folder {
             .filter(|it| known.contains(it)))
     }
 
+    /// After `shoal VERB NAME` has failed: points to `svc` if that is a service of the project.
+    pub(super) async fn suggest_service(&self, machine: &Client, verb: &str, name: &str) {
+        let (Ok(_), Ok(cluster)) = (&self.stack, self.cluster(machine)) else { return };
+        if let Ok(Some(_)) = cluster.attending(self.service(&cluster, name)).await {
+            eprintln!("`{name}` is a service: use `shoal svc {verb} {name}`");
+        }
+    }
+
     /// Writes `shop_web` for each `web` in the command.
     pub(super) async fn complete_names(
         &self,
@@ -153,6 +165,12 @@ impl Folder {
         };
         let stack = stack.or_else(|| variable(PROJECT_NAME).filter(|_| flags.target.is_none()));
         let choice = target::choose(&heading, flags.target.as_deref(), stack.as_deref())?;
+        let is_target = |name: &&String| heading.targets.iter().any(|it| it.name == **name);
+        if let Some(name) = stack.as_ref().filter(is_target).filter(|_| choice.target.is_none()) {
+            eprintln!(
+                "`{name}` is taken as the name of a stack. For the target, use --target {name}"
+            );
+        }
         let context = match choice.cluster {
             _ if !has_say => Ok(None),
             Ok(Some(target)) => target::context_of(target, &connection::current_context(flags)),
@@ -170,8 +188,11 @@ impl Folder {
     fn add_env_file(&self, flags: &mut FileFlags) -> Result<()> {
         let file = self.target.as_ref().and_then(|target| target.env_file.as_ref());
         if let Some(file) = file.filter(|_| flags.env_file.is_empty()) {
-            repository::check_inside(&self.dir, file, "name it with --env-file")
-                .map_err(CliError::file("read", file))?;
+            let way_out = "name it with --env-file";
+            repository::check_inside(&self.dir, file, way_out).map_err(|_| {
+                let file = file.display();
+                CliError::Refused(format!("`env_file`: `{file}` is not in the project: {way_out}"))
+            })?;
             flags.env_file.push(if file.exists() { file.clone() } else { "/dev/null".into() });
         }
         Ok(())
