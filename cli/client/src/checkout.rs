@@ -63,6 +63,16 @@ pub(crate) fn is_committed(path: &Path, content: &[u8]) -> bool {
     !content.is_empty() && git(dir, &["cat-file", "blob", object.as_str()]) == content
 }
 
+/// Whether the path leads to nothing but what the repository around `dir` tracks.
+pub(crate) fn is_public(dir: &Path, path: &Path) -> bool {
+    let Ok(real) = path.canonicalize() else { return !path.exists() };
+    let real = real.to_string_lossy();
+    let lists = |which: &str| {
+        !git(dir, &["--literal-pathspecs", "ls-files", which, "--", &*real]).is_empty()
+    };
+    lists("--cached") && !lists("--others")
+}
+
 /// The output of a command of git that only lists something. It is empty if that fails.
 pub(crate) fn git(dir: &Path, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Vec<u8> {
     let mut command = Command::new("git");

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const DISTINCT_BYTES_MIN: usize = 8;
 /// The same for a value that mixes letters with other characters.
 const MIXED_BYTES_MIN: usize = 5;
+const SEPARATORS: [char; 8] = [' ', '\t', '"', '\'', '\\', ',', ':', '='];
 /// Stands for a value of which it is not known how variables have made it.
 const HIDDEN: &str = "(hidden)";
 
@@ -41,6 +42,15 @@ pub(crate) fn install(mask: Option<Mask>) {
     *INSTALLED.lock() = mask;
 }
 
+/// Prints without the mask. A deployer chooses the values, and must not blank out words of what an
+/// admin reviews.
+pub(crate) fn lifted<T>(print: impl FnOnce() -> T) -> T {
+    let mask = INSTALLED.lock().take();
+    let outcome = print();
+    install(mask);
+    outcome
+}
+
 /// The text as the installed mask shows it.
 pub(crate) fn text(text: &str) -> String {
     INSTALLED.lock().as_ref().map_or_else(|| text.to_owned(), |mask| mask.text(text))
@@ -60,13 +70,6 @@ impl Mask {
         // Every viewer sees the images, and a plan has to say which one comes.
         let (images, others): (Vec<_>, Vec<_>) = all.partition(|filling| filling.path == ["image"]);
         others.iter().for_each(|filling| mask.add(filling));
-        for variable in &stored.variables {
-            add_value(
-                &mut mask.values,
-                variable.value.as_deref().unwrap_or(""),
-                &variable.key.name,
-            );
-        }
         images.into_iter().for_each(|filling| mask.spare(&filling.text()));
         // The host of a route is public too. Its options may hold a token.
         for route in
@@ -95,11 +98,22 @@ impl Mask {
         };
         let key = filling.path.last().cloned().unwrap_or_default();
         let template = filling.pieces.iter().map(shown).collect();
-        self.templates.entry(key).or_default().insert(filling.text(), template);
+        let text = filling.text();
+        let known = self.templates.entry(key.clone()).or_default();
+        // A variable may have given a whole `NAME=VALUE`.
+        if let Some(value) = text.strip_prefix(&format!("{key}=")) {
+            known.insert(value.to_owned(), HIDDEN.to_owned());
+        }
+        known.insert(text, template);
         for (key, piece) in filling.variables() {
             add_value(&mut self.values, &piece.text, &key.name);
             if filling.path.first().is_some_and(|section| section != "environment") {
                 add_value(&mut self.in_settings, &piece.text, &key.name);
+                // A command line or a short form is split, and its parts are shown one by one.
+                for part in piece.text.split(SEPARATORS) {
+                    add_value(&mut self.in_settings, part, &key.name);
+                    add_value(&mut self.values, part, &key.name);
+                }
             }
         }
     }
@@ -146,7 +160,9 @@ impl Mask {
         if may_be_filled && !old.is_null() && (shown_old == *old || !self.is_recorded) {
             shown_old = HIDDEN.into();
         }
-        Change { field: self.text(field), old: shown_old, new: shown_new }
+        let has_users_key = variable.is_some() || field.contains("Labels.");
+        let field = if has_users_key { self.text(field) } else { field.clone() };
+        Change { field, old: shown_old, new: shown_new }
     }
 
     /// Hides short values too, where they are whole words.
@@ -236,6 +252,13 @@ mod tests {
             let shown = mask(path, "pw").change(&Change { field: field.into(), old, new });
             assert_eq!((shown.old, shown.new), (json!(HIDDEN), expected));
         }
+    }
+
+    #[test]
+    fn a_value_that_was_split_is_hidden_in_its_parts() {
+        let change =
+            Change { field: "C.Args".into(), old: Value::Null, new: json!(["my", "horse"]) };
+        assert_eq!(mask("command", "my 'horse'").change(&change).new, json!(["${A}", "${A}"]));
     }
 
     fn mask(path: &str, value: &str) -> Mask {

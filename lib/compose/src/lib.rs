@@ -70,7 +70,7 @@ pub use stack::{
     Build, Condition, Dependency, LABEL_IMAGE, LABEL_STACK, Network, Pull, Secret, Service, Stack,
 };
 pub use standalone::{edited, standalone};
-pub use supply::{Supply, may_leave_project};
+pub use supply::Supply;
 pub use taken::{LocalSecret, Taken};
 pub use targets::Target;
 pub use together::spreads_itself;

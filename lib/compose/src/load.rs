@@ -410,6 +410,7 @@ impl<'a, 'b> Loader<'a, 'b> {
                 self.ledger.review(document);
             }
             short::expand(document);
+            self.ledger.review_paths(document);
         }
         Ok(documents)
     }

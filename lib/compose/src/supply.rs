@@ -1,7 +1,7 @@
 //! Chooses between the variables of this computer's files and those that the cluster stores.
 
 use crate::filled::{Filled, OF_COMMAND, Origin, Variable, Variables};
-use crate::node::Node;
+use crate::node::{Node, PathStart};
 use shoal_wire::v1::variables::{StackVariables, TextPiece, VariableKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -27,12 +27,20 @@ pub struct Supply<'a> {
     pub reads_working_env: bool,
     /// Whether the commit has the file as it is now.
     pub is_in_git: &'a dyn Fn(&Path) -> bool,
+    /// Gets the project's folder and a path. Whether that leads to nothing but what git tracks.
+    pub is_public: &'a dyn Fn(&Path, &Path) -> bool,
 }
 
 impl<'a> Supply<'a> {
     /// For a project that is in no repository, and whose own files win.
     pub fn of(stored: &'a StackVariables) -> Self {
-        Self { stored, prefers_stored: false, reads_working_env: false, is_in_git: &|_| false }
+        Self {
+            stored,
+            prefers_stored: false,
+            reads_working_env: false,
+            is_in_git: &|_| false,
+            is_public: &|_, _| true,
+        }
     }
 }
 
@@ -122,6 +130,24 @@ impl<'a> Ledger<'a> {
         values.collect()
     }
 
+    /// Goes on with [`Self::review`] once the short forms are written out. The project's folder
+    /// has private files too, such as those of another target, and may have links.
+    pub(crate) fn review_paths(&self, document: &mut Node) {
+        let Some(supply) = self.supply else { return };
+        let check = |node: &mut Node| {
+            let is_stored = node.filled.as_ref().is_some_and(|it| it.has(Origin::Cluster));
+            if is_stored && node.path().is_ok_and(|path| !(supply.is_public)(&self.dir, &path)) {
+                refuse_stored(node, |_, _| true);
+            }
+        };
+        visit(document, LOCAL_PATHS, &mut |node| check(node));
+        visit(document, "services.*.volumes.*.source", &mut |node| {
+            if node.path_start != PathStart::Root {
+                check(node);
+            }
+        });
+    }
+
     /// Looks at a document whose variables were just filled in. Any deployer of the stack can set a
     /// stored variable, so none may lead to the files or the variables of whoever deploys next.
     pub(crate) fn review(&mut self, document: &mut Node) {
@@ -143,7 +169,7 @@ impl<'a> Ledger<'a> {
 }
 
 /// Whether a path, or a list or an option with paths, may name a file outside of the project.
-pub fn may_leave_project(text: &str) -> bool {
+fn may_leave_project(text: &str) -> bool {
     text.contains("..") || text.split(['=', ':', ',']).any(|path| path.starts_with(['/', '~']))
 }
 

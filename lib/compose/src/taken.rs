@@ -31,6 +31,8 @@ pub struct Taken {
     pub local_secrets: Vec<LocalSecret>,
     /// The names of the variables whose values only the cluster had.
     pub from_cluster: BTreeSet<String>,
+    /// Those of them that have shaped more than a service's environment and the data of secrets.
+    pub in_settings: BTreeSet<String>,
     /// Whether this computer has a `.env`, or a file in its place.
     pub has_local_file: bool,
     /// The values that went into secrets, by their names. A task may print one.
@@ -89,8 +91,8 @@ impl Project<'_> {
             }
         }
         let settings = SETTINGS.iter().filter_map(|name| self.root.source.variables.get(*name));
-        settings.for_each(|filled| survey.note(&filled.shown, Usage::Shown));
-        survey.note(&self.ledger.structural, Usage::Shown);
+        settings.for_each(|filled| survey.note_setting(&filled.shown, Usage::Shown));
+        survey.note_setting(&self.ledger.structural, Usage::Shown);
         survey
     }
 }
@@ -156,8 +158,13 @@ impl Survey<'_> {
                 self.check(node, variable);
             }
         }
-        self.note(&filled.shown, Usage::Shown);
-        self.note(&filled.tested, Usage::Tested);
+        for (variables, usage) in [(&filled.shown, Usage::Shown), (&filled.tested, Usage::Tested)] {
+            if path.get(2).is_some_and(|key| key == "environment") {
+                self.note(variables, usage);
+            } else {
+                self.note_setting(variables, usage);
+            }
+        }
         self.shared.extend(filled.defaults.iter().map(|(_, key)| key.clone()));
         let pieces = self.pieces(filled, start);
         let (service, path) = match path {
@@ -196,7 +203,9 @@ impl Survey<'_> {
                 "the variable {name} had a value and is now empty in the environment: unset it, or \
                  confirm that with `shoal env set -p {stack} {name}=`"
             )),
-            Origin::Local if value.is_empty() && self.ledger.stored.contains_key(key) && had_value() => {
+            Origin::Local
+                if value.is_empty() && self.ledger.stored.contains_key(key) && had_value() =>
+            {
                 node.refuse(format!(
                     "the variable {name} had a value and is now empty in {}: use `--variables \
                      stored`, or confirm that with `shoal env set -p {stack} {name}=`",
@@ -205,6 +214,13 @@ impl Survey<'_> {
             }
             _ => {}
         }
+    }
+
+    fn note_setting(&mut self, variables: &[Rc<Variable>], usage: Usage) {
+        let stored =
+            variables.iter().filter(|it| matches!(it.origin, Origin::Cluster | Origin::Hidden));
+        self.taken.in_settings.extend(stored.map(|variable| variable.key.name.clone()));
+        self.note(variables, usage);
     }
 
     fn note(&mut self, variables: &[Rc<Variable>], usage: Usage) {

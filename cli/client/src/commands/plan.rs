@@ -18,7 +18,8 @@ pub(crate) async fn show(client: &Client, changes: &PlanRequest) -> Result<()> {
 /// Prints a plan. It fails if a service does not fit.
 pub(crate) fn report(Plan { services, warnings }: &Plan) -> Result<()> {
     warnings.iter().for_each(|warning| eprintln!("{warning}"));
-    print(&services.iter().map(render::plan::service).collect::<Vec<_>>().join("\n"))?;
+    let text = services.iter().map(render::plan::service).collect::<Vec<_>>().join("\n");
+    crate::masking::lifted(|| print(&text))?;
     if services.iter().any(|service| service.obstacle.is_some()) {
         return Err(CliError::refused("the plan does not fit; nothing was changed"));
     }

@@ -36,6 +36,9 @@ pub(crate) fn service(plan: &ServicePlan) -> String {
         lines.extend(plan.update_rules.iter().flat_map(update_rules));
     }
     lines.extend(notes(plan));
+    for line in lines.iter_mut().skip(plan.changes.len()) {
+        *line = masking::text(line);
+    }
     let lines = lines.iter().map(|line| format!("  {}\n", escaped(line)));
     format!("service {}: {action}\n{}", plan.name, lines.collect::<String>())
 }

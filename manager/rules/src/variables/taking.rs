@@ -57,7 +57,10 @@ pub fn write(
     check_level(state, &request.items)?;
     let Some(taken) = &request.variables else { return Ok(None) };
     let stack = &request.name;
-    if taken.revision != record::revision(state, stack) {
+    // A version that overwrites nothing counts as made before the other change.
+    let has_due = state.variables_of(stack).is_some_and(|stored| !stored.due_secrets.is_empty());
+    let overwrites = has_due || !taken.values.is_empty() || !taken.removed.is_empty();
+    if overwrites && taken.revision != record::revision(state, stack) {
         let text = format!(
             "the variables of stack `{stack}` were changed while this version was prepared: deploy again"
         );

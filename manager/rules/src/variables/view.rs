@@ -92,15 +92,20 @@ fn doubt_after_failure(state: &State, stored: &StackVariables, all: &mut [Variab
 
 /// The state of each value, in their order.
 fn states(stored: &StackVariables, current: &[&Filling]) -> Vec<VariableState> {
-    let deployed: BTreeMap<_, _> = current.iter().flat_map(|it| it.variables()).collect();
+    // After a rollback, some services may have a value that others lack.
+    let mut is_everywhere = BTreeMap::<&VariableKey, bool>::new();
+    for (key, piece) in current.iter().flat_map(|it| it.variables()) {
+        let is_same = stored.values.get(key).and_then(Option::as_ref) == Some(&piece.text);
+        *is_everywhere.entry(key).or_insert(true) &= is_same;
+    }
     let mut is_due = BTreeMap::<&VariableKey, bool>::new();
     for (name, pieces) in &stored.secrets {
         for key in pieces.iter().filter_map(|piece| piece.variable.as_ref()) {
             *is_due.entry(key).or_default() |= stored.due_secrets.contains(name);
         }
     }
-    let all = stored.values.iter().map(|(key, value)| match (deployed.get(key), is_due.get(key)) {
-        (Some(piece), _) if Some(&piece.text) == value.as_ref() => VariableState::Deployed,
+    let all = stored.values.keys().map(|key| match (is_everywhere.get(key), is_due.get(key)) {
+        (Some(true), _) => VariableState::Deployed,
         (Some(_), _) | (None, Some(true)) => VariableState::Pending,
         (None, Some(false)) => VariableState::Deployed,
         (None, None) if stored.files.contains(&key.file) => VariableState::Pending,

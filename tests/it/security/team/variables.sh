@@ -77,6 +77,18 @@ is 'pg://shop:hush-two@db hush-mode key=sealed-two,sealed-more;sealed-cert' seen
 has busybox:latest shoal svc inspect -f '{{json .Spec}}' shop_web; got_has COLOUR=red
 lacks hush-one shoal svc inspect -f '{{json .Spec}}' shop_web
 
+# A deployer's value gets neither an admin's rights nor the private files of an admin's folder.
+echo 'services: {web: {volumes: ["${CONF:-./public.env}:/conf:ro"]}}' >bind.yaml
+echo KEY=other >.env.production
+dan env set CONF=/usr/share
+refused 'mounts /usr/share of its node' shoal deploy -c compose.yaml -c bind.yaml </dev/null
+for path in ./.env.production ./.git/config .; do
+    dan env set CONF=$path
+    refused "CONF can't choose what is read" shoal deploy -c compose.yaml -c bind.yaml
+done
+dan env set CONF=./compose.yaml
+has 'path ./compose.yaml' shoal deploy --plan -c compose.yaml -c bind.yaml
+
 # The owner's files replace what is stored, and the environment wins without being stored.
 cd ../owner
 PASSWORD=hush-once shoal deploy --variables local

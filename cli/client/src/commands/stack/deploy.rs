@@ -7,11 +7,12 @@ use super::files::{self, Loaded};
 use super::kept_images::Kept;
 use super::objects::warn;
 use super::{builds, image_names, images, kept_images, readiness, release, rights, summary, watch};
-use super::{existing_data, from_docker, writers};
+use super::{existing_data, from_docker, gained_rights, writers};
 use crate::args::stack::{DeployArgs, Resolve};
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
 use crate::error::{CliError, Result};
+use crate::masking;
 use crate::spec::parse;
 use crate::wait::retry;
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
@@ -37,12 +38,13 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: String) -> 
     let mut loaded = files::stack(client, args, name).await?;
     let name = loaded.stack.name.clone();
     if options.plan {
-        print(&rights::of_stack(&loaded))?;
-        print(&loaded.paths.text(true))?;
+        masking::lifted(|| print(&rights::of_stack(&loaded)))?;
+        masking::lifted(|| print(&loaded.paths.text(true)))?;
     } else if !args.wait.quiet {
-        eprint!("{}", loaded.paths.text(false));
+        masking::lifted(|| eprint!("{}", loaded.paths.text(false)));
     }
     check_prune(&loaded.stack, &options)?;
+    gained_rights::confirm(client, &loaded.stack, &loaded.stored_settings, options.plan).await?;
     writers::confirm(&mut loaded.stack)?;
     if let Some(text) = &args.promote_after {
         set_promotion(&mut loaded.stack, text)?;

@@ -41,6 +41,8 @@ pub(super) struct Loaded {
     pub(super) variables: Option<TakenVariables>,
     /// What the user should know of them if the deployment fails.
     pub(super) note_for_failure: Option<String>,
+    /// See [`Taken::in_settings`].
+    pub(super) stored_settings: BTreeSet<String>,
 }
 
 /// Reads the files as the stack `name`.
@@ -85,7 +87,13 @@ fn load(
     let is_in_git = |path: &Path| read(path).is_ok_and(|it| checkout::is_committed(path, &it));
     let prefers_stored = choice == VariableChoice::Stored;
     let reads_working_env = flags.compose_file.is_empty();
-    let supply = Supply { stored, prefers_stored, reads_working_env, is_in_git: &is_in_git };
+    let supply = Supply {
+        stored,
+        prefers_stored,
+        reads_working_env,
+        is_in_git: &is_in_git,
+        is_public: &checkout::is_public,
+    };
     let input = input(flags, &read)?;
     let files = files_to_deploy(&input, supply)?;
     let mut input = Input { files: &files, ..input };
@@ -117,6 +125,7 @@ fn load(
             paths,
             variables: None,
             note_for_failure: None,
+            stored_settings: taken.in_settings.clone(),
         },
         taken,
     ))
@@ -137,9 +146,9 @@ fn files_to_deploy(input: &Input<'_>, supply: Supply<'_>) -> Result<Vec<PathBuf>
     else {
         return discovery::files(&input.dir, &local);
     };
-    if compose::may_leave_project(list) {
+    if !list.split(':').all(|file| checkout::is_public(&input.dir, &input.dir.join(file))) {
         return Err(CliError::Refused(format!(
-            "the stored variable {NAME} leads out of this folder: name the files with --compose-file"
+            "the stored variable {NAME} names a file that git does not track: name the files with --compose-file"
         )));
     }
     eprintln!("The stored variable {NAME} chooses the files: {list}");

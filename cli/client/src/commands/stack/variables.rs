@@ -106,7 +106,8 @@ pub(super) fn note_for_failure(stored: &StackVariables, taken: &Taken) -> Option
     (!names.is_empty() && stored.current.is_some()).then(|| {
         format!(
             "The new values of {names} stay stored, also after a rollback, and whoever deploys \
-             next gets them. If one is wrong, correct it with `shoal env set`."
+             next gets them. If one is wrong, correct it with `shoal env set` and deploy, or use \
+             `shoal rollback --restore-secrets`."
         )
     })
 }
