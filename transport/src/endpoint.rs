@@ -567,7 +567,8 @@ impl Connector for Endpoint {
             }
             match link.connection.open_bi().await {
                 Ok((send, recv)) => {
-                    let stream = RpcStream::caller(link.in_use(recv), link.in_use(send), method);
+                    let stream = RpcStream::caller(link.in_use(recv), link.in_use(send), method)
+                        .with_callee(link.peer.node_id, link.peer.public_key_digest);
                     let limits = link.budget.map(CallLimits::for_answers);
                     return Ok(stream.with_limits(limits));
                 }

@@ -6,7 +6,9 @@
 use crate::limits::{CallLimits, FRAME_BYTES_MAX, LimitError, travel_time};
 use bytes::{Buf, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
+use shoal_model::NodeId;
 use shoal_model::codec::{self, CodecError};
+use shoal_model::node::KeyDigest;
 use shoal_model::rpc::{Method, RpcError};
 use std::io;
 use std::time::Duration;
@@ -136,6 +138,7 @@ pub struct RpcReceiver {
 pub struct RpcStream {
     sender: RpcSender,
     receiver: RpcReceiver,
+    callee: Option<(NodeId, KeyDigest)>,
 }
 
 impl std::fmt::Debug for RpcStream {
@@ -155,6 +158,7 @@ impl RpcStream {
                 limits: None,
                 bytes_received: 0,
             },
+            callee: None,
         }
     }
 
@@ -177,6 +181,18 @@ impl RpcStream {
     ) -> Result<(Method, Self), StreamError> {
         let method = read_header(&mut read).await?;
         Ok((method, Self::new(read, write)))
+    }
+
+    /// Records which node has answered the call, and the key that it has shown.
+    #[must_use]
+    pub const fn with_callee(mut self, node_id: NodeId, key: KeyDigest) -> Self {
+        self.callee = Some((node_id, key));
+        self
+    }
+
+    /// The node that has answered the call, and its key. It is `None` on the called side.
+    pub const fn callee(&self) -> Option<(NodeId, KeyDigest)> {
+        self.callee
     }
 
     pub(crate) fn with_limits(mut self, limits: Option<CallLimits>) -> Self {

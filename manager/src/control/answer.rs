@@ -14,7 +14,7 @@ pub enum Answer {
         /// The frame that is sent next.
         next: Option<ControlResponse>,
         /// The source of the remaining responses.
-        stream: RpcStream,
+        stream: Box<RpcStream>,
     },
 }
 

@@ -297,7 +297,8 @@ impl TaskRuntime for FakeRuntime {
     }
 }
 
-/// Hands the manager's end of each stream to the test.
+/// Hands the manager's end of each stream to the test. It checks that all calls beside a session
+/// insist on the key of that session's manager.
 struct Network {
     /// Managers that can't be reached.
     dead: Arc<Mutex<BTreeSet<SocketAddr>>>,
@@ -311,7 +312,7 @@ impl Connector for Network {
     async fn open(
         &self,
         addr: SocketAddr,
-        _expect: Expect,
+        expect: Expect,
         method: Method,
     ) -> Result<RpcStream, TransportError> {
         if self.dead.lock().contains(&addr) {
@@ -325,6 +326,9 @@ impl Connector for Network {
             Method::ProlongLease => &self.prolongations,
             other => panic!("{other:?}"),
         };
+        if method != Method::Session {
+            assert_eq!(expect, Expect::Node(peer(1).node_id, Some([1; 32])), "{method:?}");
+        }
         let (near, far) = tokio::io::duplex(1 << 20);
         let (read, write) = tokio::io::split(far);
         let served = RpcStream::new(Box::new(read), Box::new(write));
@@ -332,7 +336,7 @@ impl Connector for Network {
         let refused = TransportError::TimedOut { addr, limit };
         streams.try_send(served).map_err(|_| refused)?;
         let (read, write) = tokio::io::split(near);
-        Ok(RpcStream::new(Box::new(read), Box::new(write)))
+        Ok(RpcStream::new(Box::new(read), Box::new(write)).with_callee(peer(1).node_id, [1; 32]))
     }
 }
 

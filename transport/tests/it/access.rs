@@ -178,6 +178,8 @@ async fn the_expected_peer_must_answer() {
         let err = caller.open(manager.addr, other, Method::Leave).await.unwrap_err();
         assert!(matches!(err, TransportError::WrongPeer { .. }), "{err}");
     }
+    let stream = caller.open(manager.addr, Expect::AnyManager, Method::Leave).await.unwrap();
+    assert_eq!(stream.callee(), Some((id, key)));
     let right = Expect::Node(id, Some(key));
     let answer: u64 =
         call(&caller, manager.addr, right, Method::Leave, &1u64, DEADLINE).await.unwrap();

@@ -59,7 +59,7 @@ pub(super) struct Open {
     /// From the leader's welcome.
     pub(super) id: SessionId,
     pub(super) addr: SocketAddr,
-    /// The identity that the manager had to prove.
+    /// The identity that the manager has proved, and must prove again for each further call.
     pub(super) manager: Expect,
     sender: RpcSender,
     pub(super) receiver: RpcReceiver,

@@ -175,7 +175,11 @@ impl Search {
             manager = other;
             opened = self.connector.open(addr, manager, Method::Session).await;
         }
-        let mut open = Open::new(addr, manager, opened?, self.description.clone());
+        let stream = opened?;
+        // Further calls of this session go only to the manager that has answered. Any manager's
+        // certificate may be enough now, but not after another manager has been demoted.
+        let manager = stream.callee().map_or(manager, |(id, key)| Expect::Node(id, Some(key)));
+        let mut open = Open::new(addr, manager, stream, self.description.clone());
         open.volumes = self.tasks.volumes().await;
         open.volumes.present.truncate(HELLO_VOLUMES_MAX);
         let hello = NodeMessage::Hello {
