@@ -52,6 +52,9 @@ use_everything() {
     shoal volume update data --copies 1 --copy-every 1s --size 128m
     soon copy_time
     soon is '1/1 2/2 2/2' docker service ls --format '{{.Replicas}}'
+    mkdir wiki; echo hello >wiki/motd
+    echo 'services: {app: {image: busybox, command: sleep 99999, stop_signal: SIGKILL, volumes: ["./motd:/motd"]}}' >wiki/compose.yaml
+    (cd wiki && git init -q && git add -A && shoal deploy)
     shoal volume backup data --to "$PWD/repository"
     soon is hush nsenter --net="$NETNS/manager1" curl -fsSk --noproxy '*' -m 10 -L \
         --resolve shop.test:80:127.0.0.1 --resolve shop.test:443:127.0.0.1 http://shop.test/word
@@ -78,7 +81,7 @@ facts() {
     docker network inspect -f '{{.Id}} {{json .IPAM}} {{json .Labels}}' local bridge
     docker info -f '{{.Swarm.NodeID}} {{.Swarm.NodeAddr}} {{.Swarm.LocalNodeState}}'
 }
-tasks() { docker service ps -f desired-state=running --no-trunc --format '{{.ID}} {{.Node}}' web db | sort; }
+tasks() { docker service ps -f desired-state=running --no-trunc --format '{{.ID}} {{.Node}}' web db wiki_app | sort; }
 same() { "${@:2}" >now && diff "$1.before" now >&2; }
 
 # Replaces a task on each node. A node can only do that after it has acted on all of its assignments.
