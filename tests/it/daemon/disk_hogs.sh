@@ -50,10 +50,30 @@ hog() {
 }
 stopped='its task was stopped'
 
+# It leaves 60 MiB at once, and then goes on ever more slowly. The database has a temporary file meanwhile.
+hog_with_a_volume() {
+    within db dd if=/dev/zero of=/tmp/sort bs=1M count=5
+    create uploads --stop-signal TERM --stop-grace-period 1m --mount src=uploads,dst=/uploads busybox sh -c '
+        trap "echo closed >>/uploads/file; exit" TERM
+        [ ! -e /uploads/file ] || { touch /second; sleep 600 & wait; }
+        echo kept >/uploads/file
+        sleep 10 # A task that fills the disk sooner has to wait for its restart.
+        fallocate -l $(($(df -m / | awk "END { print \$4 }") - 60))M /large
+        while sleep 1; do head -c $(($(df -k / | awk "END { print \$4 - 14000 }") * 200)) /dev/zero >>/file; done'
+    soon_seconds=180 soon has "service \`uploads\` ($stopped)" status
+    soon has 'filling the disk' docker service ps --no-trunc uploads
+    soon within uploads test -e /second
+    is 'closed kept' within uploads sort /uploads/file
+    within db rm /tmp/sort
+    shoal svc rm uploads
+    nobody_has_suffered
+}
+
 hogs() {
     hog fast "$stopped" 'dd if=/dev/zero of=/file bs=1M'
     hog hidden "$stopped" 'exec 3>/file; rm /file; cat /dev/zero >&3'
     soon_seconds=180 hog many "$stopped" 'mkdir /d; cd /d; seq 200000 | xargs touch'
+    hog_with_a_volume
     soon lacks disk_filled status
 
     in_project greedy

@@ -22,12 +22,21 @@ pub struct DiskAmount {
     pub inodes: u64,
 }
 
+impl DiskAmount {
+    fn count(&mut self, file: &Metadata) {
+        self.bytes = self.bytes.saturating_add(file.blocks().saturating_mul(512));
+        self.inodes += 1;
+    }
+}
+
 /// What some files take.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FileUsage {
     pub all: DiskAmount,
     /// The files that have changed lately.
     pub fresh: DiskAmount,
+    /// The files that were created lately, if the file system records that.
+    pub created: DiskAmount,
     /// The files that are changing now.
     pub current: DiskAmount,
 }
@@ -37,6 +46,8 @@ pub struct FileUsage {
 pub struct Footprint {
     /// Its writable layer, the deleted files that it has open, and the mounts of a build.
     pub files: FileUsage,
+    /// The same without the deleted files.
+    pub layer: FileUsage,
     pub log: FileUsage,
     /// False if the time ran out before all files were counted.
     pub is_whole: bool,
@@ -62,9 +73,11 @@ impl Footprint {
                 );
                 let fresh = (age <= lately).then_some(&mut usage.fresh);
                 let current = (age <= just_now).then_some(&mut usage.current);
-                for amount in fresh.into_iter().chain(current).chain([&mut usage.all]) {
-                    amount.bytes = amount.bytes.saturating_add(file.blocks().saturating_mul(512));
-                    amount.inodes += 1;
+                let is_new = file.created().is_ok_and(|at| at + lately >= UNIX_EPOCH + now);
+                let created = is_new.then_some(&mut usage.created);
+                for amount in [Some(&mut usage.all), fresh, created, current].into_iter().flatten()
+                {
+                    amount.count(file);
                 }
             }
         };
@@ -73,6 +86,7 @@ impl Footprint {
         let of_build = sources.filter(|source| source.starts_with(data_root.join("build")));
         let roots = of_build.chain([info.upper_dir.clone()]).collect();
         let is_whole = walk(roots, time_max, &mut |_, file| count(&mut found.files, file));
+        found.layer = found.files;
         for file in deleted_files(info).unwrap_or_default() {
             count(&mut found.files, &file);
         }

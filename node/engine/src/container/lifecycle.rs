@@ -218,6 +218,21 @@ impl Handler<By<Signal>> for ContainerActor {
     }
 }
 
+/// Records why a running container is about to be stopped. Its exit is then a failure, whatever
+/// its exit code is.
+pub(crate) struct ExplainStop(pub(crate) &'static str);
+message!(ExplainStop => Result<()>);
+
+impl Handler<ExplainStop> for ContainerActor {
+    type Result = Result<()>;
+
+    fn handle(&mut self, ExplainStop(reason): ExplainStop, _: &mut Self::Context) -> Self::Result {
+        self.shim("cannot stop container")?;
+        reason.clone_into(&mut self.stored.error);
+        Ok(())
+    }
+}
+
 /// Kills the container for the given reason if it runs, and empties its writable layer.
 pub(crate) struct Evict(pub(crate) &'static str);
 message!(Evict => Result<()>);

@@ -1,6 +1,6 @@
 //! Holds up and ends containers that fill the disk. No volume is touched.
 
-use crate::container::lifecycle::{Evict, GetShim};
+use crate::container::lifecycle::{Evict, ExplainStop, GetShim};
 use crate::error::Result;
 use crate::handle::EngineHandle;
 use futures_util::future::BoxFuture;
@@ -16,6 +16,18 @@ impl EngineHandle {
             let entry = self.entry(&id.to_string()).await.ok()?;
             let shim = entry.ask(GetShim("cannot freeze")).await.ok()?;
             shim.freeze(limit).await.ok()
+        })
+    }
+
+    /// Stops a container with its own signal and grace period, and with `reason` as its error.
+    ///
+    /// # Errors
+    /// It does not run, or does not end.
+    pub fn stop_because(&self, id: ContainerId, reason: &'static str) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let name = id.to_string();
+            self.entry(&name).await?.ask(ExplainStop(reason)).await?;
+            self.stop(&name, None, None).await
         })
     }
 

@@ -21,7 +21,12 @@ pub(super) struct Suspect {
     /// `None` for a plain container.
     pub(super) rank: Option<Rank>,
     pub(super) files: Share,
+    /// The part of `files` that has a name, with only the growth that is proven. Databases sort in
+    /// files without a name, and free those by themselves when a write fails.
+    pub(super) layer: Share,
     pub(super) log: Share,
+    /// Whether another container that runs has data on the disk.
+    pub(super) is_beside_data: bool,
 }
 
 impl Suspect {
@@ -29,6 +34,17 @@ impl Suspect {
         self.share().growth > level.floor / 64
     }
 
+    /// Whether it is a task with data whose layer threatens the data of others: the layer is larger
+    /// than the floor, and has had a real part in the shortage.
+    pub(super) fn endangers_others(&self, level: Level, is_fast: bool) -> bool {
+        self.rank == Some(Rank::WithData)
+            && self.is_beside_data
+            && self.layer.held >= level.floor
+            && self.layer.growth >= level.floor / 4
+            && (self.layer.is_current || !is_fast)
+    }
+
+    /// What is done about it at first. See also [`last_resort`].
     pub(super) fn remedy(&self) -> DiskRemedy {
         match self.rank {
             Some(_) if self.log.growth > self.files.growth => DiskRemedy::LogEmptied,
@@ -73,6 +89,16 @@ pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
     found.into_iter().map(|(at, _)| at).collect()
 }
 
+/// The one task with data among the [`fillers`] that has to stop, if any. It may use half of the
+/// floor, unless it is so fast that the node could not stop it in time then.
+pub(super) fn last_resort(suspects: &[Suspect], level: Level, is_fast: bool) -> Option<usize> {
+    let limit = if is_fast { level.floor } else { level.floor / 2 };
+    let found = fillers(suspects, level).into_iter();
+    let left_running = found.filter(|at| suspects[*at].remedy() == DiskRemedy::OnlyNamed);
+    let worst = left_running.max_by_key(|at| suspects[*at].share().growth)?;
+    (level.free < limit && suspects[worst].endangers_others(level, is_fast)).then_some(worst)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,7 +110,7 @@ mod tests {
     const DB: Option<Rank> = Some(Rank::WithData);
 
     #[test]
-    fn a_filler_is_stopped_only_if_it_is_ours_and_has_no_data() {
+    fn at_first_a_filler_is_stopped_only_if_it_is_ours_and_has_no_data() {
         check(60, &[files(WEB, 90, 90), files(BUILD, 50, 50)], &[(1, Stopped), (0, Stopped)]);
         check(60, &[files(DB, 90, 90)], &[(0, OnlyNamed)]);
         check(60, &[files(None, 90, 90)], &[(0, OnlyNamed)]);
@@ -105,8 +131,31 @@ mod tests {
         check(100, &[files(WEB, 110, 110)], &[(0, Stopped)]);
     }
 
+    #[test]
+    fn a_task_with_data_is_stopped_only_to_save_the_data_of_others() {
+        let hog = files(DB, 200, 100);
+        let finished = Suspect { layer: Share { is_current: false, ..hog.layer }, ..hog };
+        for (why, free, is_fast, suspects, expected) in [
+            ("half of the floor is gone", 30, false, vec![hog], Some(0)),
+            ("it may still finish", 40, false, vec![hog], None),
+            ("there is no time", 60, true, vec![hog], Some(0)),
+            ("the floor is whole", 70, true, vec![hog], None),
+            ("it harms only itself", 0, true, vec![Suspect { is_beside_data: false, ..hog }], None),
+            ("it has some temporary files", 0, true, vec![files(DB, 60, 60)], None),
+            ("it sorts in deleted files", 0, true, vec![Suspect { layer: hog.log, ..hog }], None),
+            ("a volume takes the room", 0, false, vec![files(DB, 200, 10)], None),
+            ("it has finished", 0, true, vec![finished], None),
+            ("only the worst stops", 0, true, vec![files(DB, 90, 90), hog], Some(1)),
+            ("a plain container is worse", 0, true, vec![hog, files(None, 150, 150)], None),
+        ] {
+            let level = Level { kind: DiskShortage::Space, free, floor: 64 };
+            assert_eq!(last_resort(&suspects, level, is_fast), expected, "{why}");
+        }
+    }
+
     fn files(rank: Option<Rank>, held: u64, growth: u64) -> Suspect {
-        Suspect { rank, files: Share { held, growth, is_current: true }, log: Share::default() }
+        let files = Share { held, growth, is_current: true };
+        Suspect { rank, files, layer: files, log: Share::default(), is_beside_data: true }
     }
 
     fn check(free: u64, suspects: &[Suspect], expected: &[(usize, DiskRemedy)]) {

@@ -3,8 +3,8 @@
 //! A thread reads the disk, the more often the less is free. At an alarm the containers are
 //! measured, and those that fill the disk give way. The daemon's own bulk writes ask beforehand.
 
-use super::blame::{Share, Suspect, fillers, first_growth, may_stop};
-use super::level::{Alarm, LATELY, Level, PAUSE_MAX, Trend};
+use super::blame::{Share, Suspect, fillers, first_growth, last_resort, may_stop};
+use super::level::{Alarm, LATELY, Level, PAUSE_MAX, PAUSE_MIN, Trend};
 use super::named::NamedFillers;
 use crate::linux::priority;
 use futures_util::FutureExt as _;
@@ -52,8 +52,15 @@ pub(super) struct Guard {
     path: PathBuf,
 }
 
-/// What the files and the log of each container took when room became short.
-type Baselines = BTreeMap<ContainerId, [u64; 2]>;
+/// The amounts from which the growth of each [`Share`] of a container is counted.
+#[derive(Clone, Copy)]
+struct Baseline {
+    files: u64,
+    layer: u64,
+    log: u64,
+}
+
+type Baselines = BTreeMap<ContainerId, Baseline>;
 
 struct Measured {
     info: Arc<ContainerInfo>,
@@ -61,6 +68,15 @@ struct Measured {
     hold: Option<Frozen>,
     /// See [`Footprint::is_whole`].
     is_whole: bool,
+}
+
+impl Baseline {
+    /// Once a filler `is_found`, the count begins anew, or its growth would hide the next filler.
+    /// That of the layer goes on, because a task with data is named long before it is stopped.
+    fn after(Suspect { files, layer, log, .. }: Suspect, is_found: bool) -> Self {
+        let start = |share: Share| share.held - if is_found { 0 } else { share.growth };
+        Self { files: start(files), layer: layer.held - layer.growth, log: start(log) }
+    }
 }
 
 impl Guard {
@@ -119,11 +135,14 @@ impl Guard {
     }
 
     async fn respond(&self, alarm: Alarm, all: Vec<Arc<ContainerInfo>>, baselines: &mut Baselines) {
+        let alive = self.with_data(&all).into_iter().filter(|info| info.state.status.is_active());
+        let with_data: Vec<ContainerId> = alive.map(|info| info.id).collect();
         let mut measuring = Vec::new();
         for info in all {
             let baseline = baselines.get(&info.id).copied();
             if info.state.status != ContainerStatus::Exited || info.config.owner.task().is_some() {
-                measuring.push(self.measure(info, alarm, baseline));
+                let is_beside_data = with_data.iter().any(|id| *id != info.id);
+                measuring.push(self.measure(info, alarm, baseline, is_beside_data));
             }
         }
         let (ended, mut running): (Vec<_>, Vec<_>) = join_all(measuring)
@@ -137,11 +156,13 @@ impl Guard {
         let level = self.level(alarm);
         let mut found = fillers(&suspects, level);
         tracing::debug!(?alarm, ?level, ?suspects, ?found, "the disk is running out");
-        let stops = found.iter().any(|at| suspects[*at].remedy() == DiskRemedy::Stopped);
+        let stops = found.iter().any(|at| suspects[*at].remedy() == DiskRemedy::Stopped)
+            || last_resort(&suspects, level, alarm.is_fast).is_some();
         // What can be made again goes before anything is stopped, if the data can wait that long.
         if stops && level.free >= level.floor / 2 {
             for one in &mut running {
-                if one.hold.is_none() && one.suspect.is_growing(level) {
+                if one.hold.is_none() && may_stop(one.suspect.rank) && one.suspect.is_growing(level)
+                {
                     one.hold = self.hold(&one.info).await;
                 }
             }
@@ -149,12 +170,10 @@ impl Guard {
             found = fillers(&suspects, self.level(alarm));
             found.retain(|_| self.is_below(alarm, 2));
         }
-        // Growth that has been answered for must not hide the next filler.
-        let start = |share: Share| share.held - if found.is_empty() { share.growth } else { 0 };
         *baselines = running
             .iter()
             .filter(|it| it.is_whole)
-            .map(|it| (it.info.id, [it.suspect.files, it.suspect.log].map(start)))
+            .map(|it| (it.info.id, Baseline::after(it.suspect, !found.is_empty())))
             .collect();
         // Equals give way together, or the others would take the room that the first one frees.
         let turn = |at: usize| (suspects[at].remedy(), suspects[at].rank);
@@ -168,24 +187,52 @@ impl Guard {
                 join_all(each).await;
             }
         }
+        if let Some(at) = last_resort(&suspects, self.level(alarm), alarm.is_fast) {
+            self.ask_to_stop(running[at].info.id, alarm).await;
+            self.apply(&running[at].info, DiskRemedy::Stopped).await;
+        }
+    }
+
+    /// Lets a task shut down in good order, for as long as the disk can afford that.
+    async fn ask_to_stop(&self, id: ContainerId, alarm: Alarm) {
+        let Level { free, floor, .. } = self.level(alarm);
+        let least = free.saturating_sub(floor / 4).max(floor / 4);
+        // The signal thaws the task, and so fast a writer would take the rest before it is killed.
+        if free < least || alarm.last_fall < ALARM_DELAY {
+            return;
+        }
+        let room_is_spent = async {
+            while self.level(alarm).free >= least {
+                tokio::time::sleep(PAUSE_MIN).await;
+            }
+        };
+        tokio::select! {
+            stopped = timeout(HOLD_MAX, self.engine.stop_because(id, FILLED_DISK)) => {
+                tracing::debug!(container_id = %id, ?stopped, "a task with data was asked to stop");
+            }
+            () = room_is_spent => {}
+        }
     }
 
     /// A fast writer would fill the disk while it is measured, so it stands still. One that turns
-    /// out not to grow goes on at once.
+    /// out not to grow goes on at once. A task with data stands still only after its count has
+    /// shown that it endangers others.
     async fn measure(
         &self,
         info: Arc<ContainerInfo>,
         alarm: Alarm,
-        baseline: Option<[u64; 2]>,
+        baseline: Option<Baseline>,
+        is_beside_data: bool,
     ) -> Measured {
         let start = Instant::now();
-        let hold = if alarm.is_fast { self.hold(&info).await } else { None };
+        let is_held = alarm.is_fast && may_stop(info.rank());
+        let mut hold = if is_held { self.hold(&info).await } else { None };
         let ages = [LATELY, alarm.last_fall + ALARM_DELAY + start.elapsed()];
         let (own, root) = (Arc::clone(&info), self.engine.options().data_root.clone());
         let measuring = shoal_spawn::spawn_blocking(move || {
             Footprint::of(&own, &root, ages, alarm.time_to_count())
         });
-        let Footprint { files, log, is_whole } = measuring.await.unwrap_or_default();
+        let Footprint { files, layer, log, is_whole } = measuring.await.unwrap_or_default();
         // The difference between two parts of a tree is no growth.
         let baseline = baseline.filter(|_| is_whole);
         let lost = alarm.peak.saturating_sub(self.level(alarm).free);
@@ -193,9 +240,9 @@ impl Guard {
             DiskShortage::Space => of.bytes,
             DiskShortage::Inodes => of.inodes,
         };
-        let share = |usage: FileUsage, before: Option<u64>| {
+        let share = |usage: FileUsage, recent: DiskAmount, before: Option<u64>| {
             let held = amount(usage.all);
-            let first = first_growth(amount(usage.fresh), lost);
+            let first = first_growth(amount(recent), lost);
             let is_current = amount(usage.current) > alarm.level.floor / 64;
             Share {
                 held,
@@ -205,24 +252,33 @@ impl Guard {
         };
         let suspect = Suspect {
             rank: info.rank(),
-            files: share(files, baseline.map(|[files, _]| files)),
-            log: share(log, baseline.map(|[_, log]| log)),
+            files: share(files, files.fresh, baseline.map(|it| it.files)),
+            // An old file that has changed may only have been rewritten in place.
+            layer: share(layer, layer.created, baseline.map(|it| it.layer)),
+            log: share(log, log.fresh, baseline.map(|it| it.log)),
+            is_beside_data,
         };
+        if alarm.is_fast && suspect.endangers_others(alarm.level, alarm.is_fast) {
+            hold = self.hold(&info).await;
+        }
         Measured { hold: hold.filter(|_| suspect.is_growing(alarm.level)), info, suspect, is_whole }
     }
 
     async fn hold(&self, info: &ContainerInfo) -> Option<Frozen> {
-        if !may_stop(info.rank()) {
-            return None;
-        }
         timeout(HOLD_WAIT_MAX, self.engine.hold_up(info.id, HOLD_MAX)).await.ok()?
     }
 
     /// The container of a task never runs again, and may have ended because it filled the disk.
     async fn clear_ended(&self, task: &Measured, alarm: Alarm) {
-        let (Suspect { rank, files, log }, floor) = (task.suspect, alarm.level.floor);
+        let (Suspect { rank, files, log, .. }, floor) = (task.suspect, alarm.level.floor);
         let floors = if alarm.is_fast { 2 } else { 1 };
-        if may_stop(rank) && files.held >= floor / 8 && self.is_below(alarm, floors) {
+        let is_due = if may_stop(rank) {
+            files.held >= floor / 8 && self.is_below(alarm, floors)
+        } else {
+            // Somebody may want to copy files out of an older one, so only a filler loses them.
+            files.held >= floor && task.suspect.layer.growth >= floor / 4 && self.is_below(alarm, 1)
+        };
+        if is_due {
             self.apply(&task.info, DiskRemedy::FilesRemoved).await;
         }
         if log.held >= floor / 4 && self.is_below(alarm, 1) {
@@ -286,18 +342,24 @@ impl Guard {
             .unwrap_or_default()
     }
 
-    /// A bind of a task counts wherever it is, because a look at it could hang on a dead server.
     fn has_data(&self, all: &[Arc<ContainerInfo>]) -> bool {
+        !self.with_data(all).is_empty()
+    }
+
+    /// The containers that have data on the guarded disk. A bind of a task counts wherever it is,
+    /// because a look at it could hang on a file server that is down.
+    fn with_data<'a>(&self, all: &'a [Arc<ContainerInfo>]) -> Vec<&'a Arc<ContainerInfo>> {
         let size = |path: &Path| statvfs(path).ok().map(|disk| disk.blocks());
         let has_volumes =
             size(&self.engine.options().data_root.join("volumes")) == size(&self.path);
-        all.iter().filter(|info| !may_stop(info.rank())).any(|info| {
-            info.mounts.iter().filter(|mount| mount.writable).any(|mount| match mount.kind {
+        let found = all.iter().filter(|info| !may_stop(info.rank())).filter(|info| {
+            info.mounts.iter().filter(|mount| mount.holds_data()).any(|mount| match mount.kind {
                 MountPointKind::Volume => has_volumes && mount.plugin.is_none(),
                 MountPointKind::Bind => info.rank() == Some(Rank::WithData),
                 MountPointKind::Tmpfs | MountPointKind::Image => false,
             })
-        })
+        });
+        found.collect()
     }
 
     /// The present level of what the alarm is about.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// How far back an alarm looks for what has taken the room.
 pub(super) const LATELY: Duration = Duration::from_secs(10);
-const PAUSE_MIN: Duration = Duration::from_millis(10);
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(10);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// An alarm is repeated after this long, even if the disk has not become fuller.
 const REPEAT_PERIOD: Duration = Duration::from_secs(60);

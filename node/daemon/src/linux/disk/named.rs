@@ -25,6 +25,9 @@ impl NamedFillers {
         if !all.contains_key(&filler) {
             tracing::warn!(container = info.name, ?remedy, "a container was filling the disk");
         }
+        if remedy == DiskRemedy::Stopped {
+            all.remove(&DiskFiller { remedy: DiskRemedy::OnlyNamed, ..filler.clone() });
+        }
         // A build or a rehearsal reports its own failure, and does not come back.
         if info.rank() != Some(Rank::Chore) {
             all.insert(filler, Instant::now());
