@@ -416,6 +416,8 @@ fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>, page: ServePage) -
 fn watch_resources(daemon: &Daemon, options: &DaemonOptions) -> impl Sized + use<> {
     let disk =
         shoal_spawn::spawn(daemon.disk.clone().run(daemon.engine.clone(), daemon.spread.clone()));
+    let (journal, store) = (daemon.events.journal().clone(), daemon.engine.image_store().clone());
+    let releases = shoal_spawn::spawn(crate::linux::note_past_releases(journal, store));
     let recorder = &daemon.this_node.responder.usage;
     let usage = shoal_spawn::spawn(recorder.run(daemon.engine.clone(), options.usage_period));
     let take = crate::linux::request_source(daemon.proxy.clone());
@@ -426,7 +428,7 @@ fn watch_resources(daemon: &Daemon, options: &DaemonOptions) -> impl Sized + use
     daemon.engine.offer_removed_logs(Box::new(move |log| logs.keep(log)));
     let status = shoal_spawn::spawn(daemon.status.clone().run());
     let audit = shoal_spawn::spawn(daemon.audit().run());
-    [disk, usage, requests, pruning, audit, status].map(AbortOnDropHandle::new)
+    [disk, releases, usage, requests, pruning, audit, status].map(AbortOnDropHandle::new)
 }
 
 fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {

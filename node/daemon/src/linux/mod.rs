@@ -14,7 +14,7 @@ mod proxy;
 mod registries;
 
 pub(crate) use bulk_port::ThisNode;
-pub(crate) use disk::{DiskWatch, disk_shortage};
+pub(crate) use disk::{DiskWatch, disk_shortage, note_past_releases};
 pub(crate) use machine::LinuxMachine;
 pub(crate) use memory::MemoryWatch;
 pub(crate) use overlay::{OverlaySettings, default_mesh_port, release_floating};

@@ -8,6 +8,9 @@ mod blame;
 mod guard;
 mod level;
 mod named;
+mod past_releases;
+
+pub(crate) use past_releases::note_past_releases;
 
 use crate::reserve::Reserve;
 use guard::Guard;

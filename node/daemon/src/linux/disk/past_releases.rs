@@ -1,0 +1,72 @@
+//! Recognises old releases by the node's events.
+//!
+//! A node notes that an image is a release while a service has it. Version 0.2.0 made no such
+//! notes, but its events name the image of each task, and usually reach back for months.
+
+use futures_util::StreamExt as _;
+use shoal_history::events::{Frame, Journal, Query};
+use shoal_image::ImageStore;
+use shoal_model::error::chain;
+use shoal_model::event::{Event, EventType, SERVICE_NAME_LABEL};
+use shoal_model::reach::TASK_ID_LABEL;
+use shoal_model::reference::Reference;
+use std::collections::BTreeMap;
+
+/// Notes the images that tasks have had. What it can't read or note stays on the disk, and the next
+/// start of the daemon tries again.
+pub(crate) async fn note_past_releases(journal: Journal, store: ImageStore) {
+    let Ok(mut frames) = journal.read(Query::default()).await else { return };
+    let mut images = BTreeMap::new();
+    while let Some(Ok(frame)) = frames.next().await {
+        if let Frame::Record(record) = frame {
+            images.extend(release_of(&record.event));
+        }
+    }
+    if let Ok(Err(err)) = shoal_spawn::spawn_blocking(move || store.note_releases(&images)).await {
+        tracing::debug!(err = %chain(&err), "failed to note the images of past tasks");
+    }
+}
+
+/// The image and the service, if the event is about a new task. A manager has such events of all
+/// tasks, and a worker only of its own containers.
+fn release_of(event: &Event) -> Option<(Reference, String)> {
+    let attribute = |key: &str| event.attributes.get(key).filter(|value| !value.is_empty());
+    let is_of_task = match (event.kind, event.action.as_str()) {
+        (EventType::Task, "assigned") => true,
+        // A plain container can inherit a task's labels from a committed image, but not its name.
+        (EventType::Container, "create") => {
+            attribute("name")?.contains(attribute(TASK_ID_LABEL)?.as_str())
+        }
+        _ => false,
+    };
+    let image = Reference::parse(attribute("image").filter(|_| is_of_task)?).ok()?;
+    let service = attribute(SERVICE_NAME_LABEL)?.clone();
+    // A tag alone may belong to another image by now.
+    image.digest().is_some().then_some((image, service))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::Timestamp;
+
+    #[test]
+    fn only_the_pinned_image_of_a_task_is_a_past_release() {
+        let pinned = format!("shop-web:latest@sha256:{}", "a".repeat(64));
+        for (kind, action, name, image, expected) in [
+            (EventType::Task, "assigned", "web.1", pinned.as_str(), Some("web")),
+            (EventType::Container, "create", "web.1.t4sk", pinned.as_str(), Some("web")),
+            (EventType::Container, "create", "plain", pinned.as_str(), None),
+            (EventType::Container, "create", "web.1.t4sk", "shop-web:latest", None),
+            (EventType::Image, "create", "web.1.t4sk", pinned.as_str(), None),
+        ] {
+            let event = Event::new(kind, action, "id", Timestamp(0))
+                .with("name", name)
+                .with("image", image)
+                .with(TASK_ID_LABEL, "t4sk")
+                .with(SERVICE_NAME_LABEL, "web");
+            let service = release_of(&event).map(|(_, service)| service);
+            assert_eq!(service.as_deref(), expected, "{event:?}");
+        }
+    }
+}
