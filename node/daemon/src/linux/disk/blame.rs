@@ -58,12 +58,14 @@ impl Suspect {
     }
 }
 
+/// Whether a container is Shoal's own and has no data, so that it gives way first.
 pub(super) fn may_stop(rank: Option<Rank>) -> bool {
     rank.is_some_and(|rank| rank < Rank::WithData)
 }
 
-/// The growth of what is measured for the first time. A file that is rewritten in place is `fresh`
-/// too, so no more counts than the disk has `lost`, and nothing if others have taken most of that.
+/// Estimates the growth of a container that has not been measured before, from the size of its
+/// `fresh` files. They may only have been rewritten, so the estimate is at most the room that the
+/// disk has `lost` in that time. It is zero if they explain only a small part of that loss.
 pub(super) fn first_growth(fresh: u64, lost: u64) -> u64 {
     if fresh >= lost / 8 { fresh.min(lost) } else { 0 }
 }
@@ -76,6 +78,7 @@ pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
     if found.iter().any(|(_, it)| it.share().is_current) {
         found.retain(|(_, it)| it.share().is_current);
     }
+    // Stopping one that grows much more slowly than another would not help.
     let most = found.iter().map(|(_, it)| it.share().growth).max().unwrap_or(0);
     found.retain(|(_, it)| it.share().growth >= most / 4);
     let held: u64 = found.iter().map(|(_, it)| it.share().held).sum();

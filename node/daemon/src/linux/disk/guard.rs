@@ -35,9 +35,9 @@ use tokio::time::timeout;
 const ALARM_DELAY: Duration = Duration::from_millis(200);
 /// A shim thaws its container after this long, whatever becomes of the daemon.
 const HOLD_MAX: Duration = Duration::from_secs(30);
-/// The same for a container that has not been measured.
+/// How long [`Guard::brake`] freezes a container, which may be innocent.
 const BRAKE_MAX: Duration = Duration::from_secs(2);
-/// How long a container that is starting, or is inside of a long write, has to stand still.
+/// How long the guard waits for a freeze. A start or a long write can delay one.
 const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a writer waits for the removal of caches and old releases.
 const CLEANING_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -114,8 +114,9 @@ impl Guard {
         }
     }
 
-    /// Holds up newcomers if the disk goes on filling fast during a response, which knows only
-    /// those that grew before it. Close to the end it holds up all without data. Never returns.
+    /// Runs beside [`Self::respond`], which can't see a filler that begins after its count. If the
+    /// disk still fills fast, this freezes the containers without data that have just started, and
+    /// all of them once half of the floor is gone. Never returns.
     async fn brake(&self, mut alarms: watch::Receiver<Option<Alarm>>) {
         let mut holds = JoinSet::new();
         while alarms.changed().await.is_ok() {
@@ -134,6 +135,7 @@ impl Guard {
         std::future::pending::<()>().await;
     }
 
+    /// Measures the containers, and applies the mildest remedies that bring the room back.
     async fn respond(&self, alarm: Alarm, all: Vec<Arc<ContainerInfo>>, baselines: &mut Baselines) {
         let alive = self.with_data(&all).into_iter().filter(|info| info.state.status.is_active());
         let with_data: Vec<ContainerId> = alive.map(|info| info.id).collect();
@@ -233,7 +235,7 @@ impl Guard {
             Footprint::of(&own, &root, ages, alarm.time_to_count())
         });
         let Footprint { files, layer, log, is_whole } = measuring.await.unwrap_or_default();
-        // The difference between two parts of a tree is no growth.
+        // A count that ran out of time has missed files, and can't be compared with another.
         let baseline = baseline.filter(|_| is_whole);
         let lost = alarm.peak.saturating_sub(self.level(alarm).free);
         let amount = |of: DiskAmount| match alarm.level.kind {
@@ -368,6 +370,7 @@ impl Guard {
         levels.find(|level| level.kind == alarm.level.kind).unwrap_or(alarm.level)
     }
 
+    /// Whether less than so many times the floor is free now.
     fn is_below(&self, alarm: Alarm, floors: u64) -> bool {
         self.level(alarm).free < floors * alarm.level.floor
     }

@@ -1,4 +1,7 @@
 //! How full a disk is, and when that is an alarm. Only [`Level::read`] is not pure.
+//!
+//! The *floor* is the last room of a disk, which is kept for data. All thresholds are multiples or
+//! parts of it, so that they fit disks of any size, and inodes as well as bytes.
 
 use nix::sys::statvfs::{Statvfs, statvfs};
 use shoal_model::node::DiskShortage;
@@ -70,6 +73,7 @@ pub(super) struct Alarm {
     pub(super) level: Level,
     /// The most that was free within [`LATELY`].
     pub(super) peak: u64,
+    /// Whether the disk will be full within [`FAST`] at this rate.
     pub(super) is_fast: bool,
     /// The time in which the last quarter of a floor was taken, and [`LATELY`] at most.
     pub(super) last_fall: Duration,
@@ -98,6 +102,8 @@ pub(super) struct Trend {
 }
 
 impl Trend {
+    /// A reading is an alarm below the floor, or below twice the floor if the disk fills fast. The
+    /// next alarm comes when another eighth of the floor is gone, or after [`REPEAT_PERIOD`].
     pub(super) fn take(&mut self, level: Level, now: Duration) -> Option<Alarm> {
         let Level { free, floor, .. } = level;
         while self.readings.front().is_some_and(|(at, _)| *at + LATELY < now) {
