@@ -244,7 +244,10 @@ fn unknown_copies(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Fin
 
 /// A service that has been removed fills nothing any more.
 fn disk_filled(inputs: &Inputs<'_>, about: &About, node: &Node, command: &str) -> Option<Finding> {
-    let each = node.description.as_ref()?.disk_fillers.iter().filter_map(|filler| {
+    let mut all = node.description.as_ref()?.disk_fillers.iter().filter(|filler| {
+        !filler.is_service || inputs.state.service_by_name(&filler.name).is_some()
+    });
+    let each = all.clone().filter_map(|filler| {
         let remedy = Sentence::public(filler.remedy);
         Some(if filler.is_service {
             let name =
@@ -260,7 +263,6 @@ fn disk_filled(inputs: &Inputs<'_>, about: &About, node: &Node, command: &str) -
     let reason =
         sentence!("the disk of node `{about}` was being filled by {fillers}", about, fillers);
     // Only a person can keep the data from running out of room now.
-    let mut all = node.description.iter().flat_map(|it| &it.disk_fillers);
     let goes_on =
         node.disk_shortage().is_some() && all.any(|it| it.remedy == DiskRemedy::OnlyNamed);
     let finding = about.warning(Kind::DiskFilled, &reason, &Sentence::public(command));
