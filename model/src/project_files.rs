@@ -30,6 +30,10 @@ const COPY_DIGITS: usize = 24;
 /// The only entry at the top of an image of files: the file or the folder itself.
 pub const CONTENT: &str = "content";
 
+/// Ends the tag of files that no service may write. Nodes mount those only read-only, so no earlier
+/// task has written to their copy.
+pub const READ_ONLY_MARK: &str = "-ro";
+
 /// The architecture of an image of files, which every node accepts.
 pub const ANY_ARCHITECTURE: &str = "any";
 

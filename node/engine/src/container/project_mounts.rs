@@ -15,14 +15,13 @@ use crate::info::{MountPoint, MountPointKind};
 use crate::volume::mounts::MountRequest;
 use crate::volume::{GetVolume, fill_mount, project_copy};
 use shoal_image::Image;
-use shoal_model::project_files::{CONTENT, PATH_LABEL, Written, copy_name, repository_of};
+use shoal_model::project_files::{
+    CONTENT, PATH_LABEL, READ_ONLY_MARK, Written, copy_name, repository_of,
+};
 use shoal_model::spec::MountKind;
 use shoal_tree::{Node, Root};
 use std::io;
 use std::path::Path;
-
-/// The client ends the tag with this if all mounts of the files are read-only.
-const READ_ONLY_MARK: &str = "-ro";
 
 /// Turns the mounts of project files into those of their copies. A container that is no task, such
 /// as that of a rehearsal, gets copies of its own.

@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, future, stream};
 use hyper::body::Bytes;
 use shoal_compose::{BoundPath, PathSource};
 use shoal_model::hash::sha256;
-use shoal_model::project_files::{CONTENT, repository, repository_of};
+use shoal_model::project_files::{CONTENT, READ_ONLY_MARK, repository, repository_of};
 use shoal_tree::local::Node;
 use shoal_tree::{Entry, TarWriter, TreeNode as _, join, path_of};
 use shoal_wire::docker::image::ImageInspect;
@@ -20,9 +20,6 @@ use std::io::{self, BufReader};
 pub(super) const AT_ONCE_MAX: usize = 8;
 /// The digits of the archive's hash in the tag of its image.
 const TAG_DIGITS: usize = 20;
-/// Ends the tag of files that no service may write. Nodes mount those only read-only, so no earlier
-/// task has written to their copy.
-const READ_ONLY_MARK: &str = "-ro";
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The hashes of the layers of those images of a stack's files that the manager has. Any deployer
