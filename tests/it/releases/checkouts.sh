@@ -59,6 +59,8 @@ refused 'use --target staging' ann rollback staging
 refused 'would overwrite `production`' ann deploy -c compose.yaml -c <(echo 'x-targets: {staging: {stack: shop}}')
 refused 'only letters' ann deploy -c <(printf '%s\n' 'x-targets: {"a\e[2K": {}}')
 refused 'none of your contexts' ann deploy --target foreign
+for user in ann bob; do ann context create $user --docker host=ssh://$user@stranger.test; done
+refused 'the contexts ann, bob all lead' ann deploy --target foreign
 refused 'Stack shop on cluster other' ann --context other deploy
 SHOAL_HOST=unix:///elsewhere refused 'Stack shop on unix:///elsewhere' ann deploy
 refused 'add --context live' ann system prune -f

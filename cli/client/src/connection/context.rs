@@ -6,6 +6,7 @@ use super::dial::Endpoint;
 use super::tls::{self, TlsFiles};
 use crate::error::{CliError, Result};
 use crate::json::text;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -27,6 +28,25 @@ pub(crate) struct Context {
     /// A login's token. It is a file beside `meta.json`, because Docker's client warns of unknown
     /// files among the others.
     token: Option<String>,
+}
+
+/// The part of a `meta.json` that says where a context leads.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Addressed {
+    name: String,
+    endpoints: Endpoints,
+}
+
+#[derive(Deserialize)]
+struct Endpoints {
+    docker: DockerEndpoint,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct DockerEndpoint {
+    host: String,
 }
 
 impl Context {
@@ -132,6 +152,12 @@ pub(crate) fn list() -> Result<Vec<Value>> {
     let entries = std::fs::read_dir(config::dir().join("contexts/meta")).into_iter().flatten();
     let dirs = entries.flatten().map(|entry| entry.path());
     dirs.filter(|dir| dir.join("meta.json").exists()).map(|dir| read_meta(&dir)).collect()
+}
+
+/// The address of each stored context that leads to a daemon, by the context's name.
+pub(crate) fn addresses() -> Result<BTreeMap<String, String>> {
+    let all = list()?.into_iter().filter_map(|meta| Addressed::deserialize(meta).ok());
+    Ok(all.map(|context| (context.name, context.endpoints.docker.host)).collect())
 }
 
 pub(crate) fn remove(name: &str) -> Result<()> {

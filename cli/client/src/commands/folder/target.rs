@@ -3,8 +3,6 @@
 use crate::connection::context;
 use crate::destination::Destination;
 use crate::error::CliError;
-use crate::json::text;
-use serde_json::Value;
 use shoal_compose::{Heading, Target};
 
 /// Why the folder gives no stack, or no cluster. That stops only a command that needs it.
@@ -94,10 +92,10 @@ pub(super) fn context_of(target: &Target, current: &str) -> Result<Option<String
     if cluster == context::DEFAULT || context::exists(cluster) {
         return Ok(Some(cluster.clone()));
     }
-    let all = context::list()
+    let all = context::addresses()
         .map_err(|error| Unknown::UnreadableCluster { errors: error.to_string() })?;
-    let leads_there = |meta: &&Value| is_at(text(&meta["Endpoints"]["docker"]["Host"]), cluster);
-    let names = Vec::from_iter(all.iter().filter(leads_there).map(|meta| text(&meta["Name"])));
+    let leading_there = all.iter().filter(|(_, address)| is_at(address, cluster));
+    let names = Vec::from_iter(leading_there.map(|(name, _)| name.as_str()));
     let place = target.place.clone();
     match names[..] {
         [only] => Ok(Some(only.to_owned())),
