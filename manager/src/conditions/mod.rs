@@ -22,6 +22,7 @@ mod failover;
 mod floating;
 mod inputs;
 mod jobs;
+mod late_tasks;
 mod ledgers;
 pub(crate) mod lost_quorum;
 mod meaning;

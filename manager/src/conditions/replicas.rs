@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// A task that makes no progress for this long, beyond what its spec grants, no longer starts or
 /// stops normally.
-const STEP_MAX: Duration = Duration::from_secs(600);
+pub(super) const STEP_MAX: Duration = Duration::from_secs(600);
 
 /// The replicas of a service, without a canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

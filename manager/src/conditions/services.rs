@@ -61,6 +61,10 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
     ]);
     if spec.job.is_none() {
         found.push(missing_replicas(inputs, &about, service, &places, &crashes));
+        let says_more = |kind: Kind| kind == Kind::UpdateStuck || OUTAGES.contains(&kind);
+        if !found.iter().flatten().any(|finding| says_more(finding.condition.kind)) {
+            found.push(super::late_tasks::of(inputs, &about, service));
+        }
     }
     let mut outages: Vec<_> = found.iter_mut().flatten().map(|it| &mut it.condition).collect();
     outages.retain(|condition| is_outage(condition));

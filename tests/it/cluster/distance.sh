@@ -180,7 +180,8 @@ setpriv --pdeathsig KILL nsenter --net="$NETNS/manager2" python3 "${0%/*}/../har
 disown
 shoal alert add "http://$(address_of manager2):9000/team" --name team --wait 0s --severity notice
 soon shoal alert test team
-true_conditions='test|not_backed_up'
+# An image may take so long over these links that its release gets a notice.
+true_conditions='test|not_backed_up|update_stuck'
 timed deploying deploy
 db_starts=1
 begin_visits

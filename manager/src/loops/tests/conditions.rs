@@ -1,5 +1,6 @@
 //! What counts as wrong, and above all what does not.
 
+use super::canary;
 use super::scripts::step;
 use super::world::World;
 use crate::conditions::{Memory, ended, replicas};
@@ -15,7 +16,7 @@ use shoal_model::route::RouteSpec;
 use shoal_model::sentence;
 use shoal_model::sentence::Sentence;
 use shoal_model::task::{ExitCause, ExitRecord};
-use shoal_model::{CertificateId, Meta, RaftNodeId, TaskStatus, Timestamp, level};
+use shoal_model::{CertificateId, Meta, RaftNodeId, ServiceMode, TaskStatus, Timestamp, level};
 use shoal_rules::access::worded_for;
 use shoal_rules::ingress_ports::Barrier;
 use shoal_store::consensus::Member;
@@ -247,7 +248,7 @@ fn ordinary_operation_is_never_a_condition() {
         "managers a\nskip 100\nwait 70",
         "service web 3\nscale web 0\nwait 20",
         "service web 3\nstarting web\nscale web 6\nwait 120\nhealthy web",
-        "service web 3 checked\nstarting web\nupdate web\nwait 120\nhealthy web\nwait 30\nstate web completed",
+        "service web 3 checked\nstarting web\nupdate web\nwait 25\nhealthy web\nwait 30\nstate web completed",
         "service web 3 port=80\nstuck a\nstuck b\nstuck c\nupdate web\nwait 60",
         "service web 3\nservice agent global\ndrain b\npause c\nwait 30",
         "service web 3\nfail web.1\nwait 30",
@@ -361,6 +362,29 @@ fn updates_that_stop_or_return_are_reported() {
          skip 86400
          !",
     );
+}
+
+#[test]
+fn a_release_whose_task_does_not_get_ready_is_reported_before_its_deadline() {
+    check(
+        "service web 3 checked\nstarting web\nupdate web\nwait 25\nskip 1\nwait 12
+         ! update_stuck:web:notice
+         says ` to serve
+         healthy web\nwait 30\n!",
+    );
+}
+
+#[test]
+fn a_canary_that_gets_no_node_is_a_warning() {
+    let mut world = canary::shop(ServiceMode::Replicated { replicas: 2 });
+    canary::play(&mut world, "pause a; pause b; pause c");
+    canary::start(&mut world, "new", 50);
+    canary::play(&mut world, "wait 30");
+    world.conditions.insert(ConditionLoop::new(Memory::default)).reset(&world.state);
+    canary::play(&mut world, "wait 12");
+    let subject = Subject::Service(world.service("web").id);
+    let found = world.state.condition(ConditionKind::UpdateStuck, subject).unwrap();
+    assert!(found.severity == Severity::Warning && found.reason().contains("to get a node"));
 }
 
 #[test]
