@@ -9,7 +9,7 @@ use shoal_model::service::UpdateState;
 use shoal_model::spec::RestartCondition;
 use shoal_model::stack::DeploymentState;
 use shoal_model::survey::Score;
-use shoal_model::task::{ExitRecord, RefusalKind};
+use shoal_model::task::{ExitCause, ExitRecord, RefusalKind};
 use shoal_model::time::human_duration;
 use shoal_model::{
     NodeState, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp,
@@ -295,7 +295,8 @@ fn undo_command(state: &State, service: &Service) -> String {
 /// A task that was made since then and has crashed, even if its node has started it again.
 fn crashed_since<'a>(state: &'a State, service: &Service, since: Timestamp) -> Option<&'a Task> {
     newest_of_slots(state, service).into_iter().find(|task| {
-        let has_crashed = task.status.state == TaskState::Failed || !task.status.exits.is_empty();
+        let has_crashed = task.status.state == TaskState::Failed
+            || task.status.exits.iter().any(|exit| exit.cause != ExitCause::Interrupted);
         has_crashed && task.status.state != TaskState::Complete && task.meta.created_at >= since
     })
 }

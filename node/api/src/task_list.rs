@@ -39,8 +39,10 @@ pub(crate) fn rows(task: Task) -> Vec<Row> {
 fn row(task: &Task, exit: &ExitRecord, container_id: ContainerId, rank: i64) -> Row {
     let (state, message, err) = if exit.is_success() {
         (TaskState::Complete, "finished", String::new())
-    } else {
+    } else if exit.is_crash() {
         (TaskState::Failed, "started", exit.reason.clone())
+    } else {
+        (TaskState::Shutdown, "shutdown", exit.reason.clone())
     };
     let status = TaskStatus {
         state,
@@ -123,6 +125,13 @@ mod tests {
             assert_eq!(rows.iter().map(|row| row.task.status.state).collect::<Vec<_>>(), expected);
             assert!(rows.is_sorted_by(|a, b| a.task.meta.created_at > b.task.meta.created_at));
         }
+    }
+
+    #[test]
+    fn a_container_that_went_down_with_its_machine_has_not_failed() {
+        let mut task = task(TaskState::Running, 2, &[(1, 143)]);
+        task.status.exits[0].cause = ExitCause::Interrupted;
+        assert_eq!(rows(task)[1].task.status.state, TaskState::Shutdown);
     }
 
     #[test]
