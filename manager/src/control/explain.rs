@@ -20,7 +20,7 @@ use shoal_rules::memory_kills;
 use shoal_rules::orchestrator::{self, Obstacle, obstacle};
 use shoal_rules::task::serves;
 use shoal_rules::volumes::{failover, stranded};
-use shoal_rules::{Failure, platforms, progress};
+use shoal_rules::{Failure, access, platforms, progress};
 use shoal_scheduler::TaskRequest;
 use shoal_store::{State, slot_of};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ impl Handler for ExplainService {
         let Self(id) = self;
         let Call { context, state, .. } = call;
         let service = state.service(id).ok_or_else(|| Failure::not_found("service", id))?;
-        let mut explanation = explain(state, service, context.clock.now());
+        let mut explanation = explain(state, service, call.access.is_admin(), context.clock.now());
         let placement =
             super::rebalance::explain(&context.gauge.attach(state), service, context.clock.now());
         let routes = super::route::explain(state, service, &context.netfeeds.traffic());
@@ -93,7 +93,7 @@ fn explain_requests(
     Some(format!("so far {score}; {outlook}"))
 }
 
-fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
+fn explain(state: &State, service: &Service, is_admin: bool, now: Timestamp) -> Explanation {
     let crashes = Crashes::of(state, service, now);
     let (mut crashed, mut misplaced): (Vec<_>, Vec<_>) =
         newest_of_slots(state, service).into_iter().partition(|task| is_fine(state, task));
@@ -133,7 +133,11 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     for problem in hosts.iter().filter_map(|host| shoal_rules::records::problem(state, host)) {
         summary = format!("{summary}\n{problem}");
     }
-    for problem in hosts.iter().filter_map(|host| state.certificate_by_name(host)?.problem(now)) {
+    let certificates = hosts.iter().filter_map(|host| {
+        let whole = state.certificate_by_name(host)?.without_keys();
+        Some(if is_admin { whole } else { access::certificate(whole) })
+    });
+    for problem in certificates.filter_map(|certificate| certificate.problem(now)) {
         summary = format!("{summary}\n{problem}");
     }
     if let Some(found) = shoal_rules::volumes::nested::of(state, service) {

@@ -166,7 +166,8 @@ impl Censor<'_> {
 pub fn certificate(whole: Certificate) -> Certificate {
     let mut shown = whole.redacted();
     if let Some(trouble) = &mut shown.trouble {
-        "only an admin can see the reason".clone_into(&mut trouble.message);
+        "only an admin can see the reason, so ask one to run `shoal cert ls`"
+            .clone_into(&mut trouble.message);
     }
     shown
 }

@@ -103,6 +103,9 @@ for list in cert route; do
     has 'only an admin can see the reason' dan $list ls
     lacks 127.0.0.1:1 dan $list ls
 done
+has 127.0.0.1:1 shoal svc explain shop_web
+has 'ask one to run' dan svc explain shop_web
+lacks 127.0.0.1:1 dan svc explain shop_web
 shoal svc update -d --route-rm shop.example.com shop_web
 shows worker1 node ls
 shows shop_web events --since 1h --until 0s
