@@ -101,8 +101,7 @@ fn explain(about: &About) -> Sentence {
     sentence!("shoal svc explain {argument}", argument = about.argument())
 }
 
-/// `--tail` counts for each task, so tasks that ended before this crash loop are left out by their
-/// time.
+/// Tasks that ended before this crash loop are left out by their time.
 fn logs(about: &About) -> Sentence {
     sentence!("shoal svc logs --since 1h --tail 20 {argument}", argument = about.argument())
 }
@@ -151,9 +150,13 @@ fn crash_loop(
             Why::Quoted(text)
         }
     });
+    let mut others = places.iter().flat_map(|place| place.wanted());
     // A program that is killed for lack of memory logs nothing about it.
     let command = if task.status.exits.last().is_some_and(|it| it.cause == ExitCause::OutOfMemory) {
         explain(about)
+    } else if !task.status.exits.is_empty() && others.any(|other| !crashes.is_looping(other)) {
+        // The lines of the tasks that serve would bury those of this one.
+        sentence!("shoal svc logs --tail 50 {id}", id = Sentence::owned(task.id, task.stack()))
     } else {
         logs(about)
     };

@@ -16,7 +16,8 @@ program='echo >>/gate/runs; n=$(wc -l </gate/runs); echo run $n; echo bye $n; [ 
 shoal svc create -d --name web --no-resolve-image --stop-signal KILL --restart-delay 10ms --constraint node.hostname==worker1 \
     -l com.docker.stack.namespace=shop -e KEY=hunter2 --mount "type=bind,source=$PWD,target=/gate" busybox sh -c "$program"
 soon is "$(echo run\ {1..8})" logs --grep '^run'
-is 'bye 2 bye 3 bye 4 bye 5 bye 6 bye 7 bye 8' logs --grep '(?i)BYE' --tail 1
+soon is 'bye 7 bye 8' logs --grep '(?i)BYE' --tail 2
+has 'bye 5' docker service logs --tail 1 web
 has 'web.1@worker1    | bye 1' shoal stack logs --grep 'bye 1$' shop
 refused 'invalid pattern' logs --grep '('
 
@@ -53,10 +54,14 @@ is '' docker events --since 24h --until "$(this_moment)" -f type=container -f ty
 grep -rq exec_start "$HOSTS/worker1/data/history"
 no_match -r hunter2 "$HOSTS"/*/data/history
 
-# The tail of a range counts back from its end, and not from the end of the log.
+# A tail counts all containers together. That of a range counts back from its end, and not from the end of the log.
+"$SHOAL" --host "$DOCKER_HOST" svc logs -f --raw --tail 3 web >last 8>&- 9<&- &
+follower=$!
+soon is 'bye 7 run 8 bye 8' cat last
 before=$(this_moment)
 shoal svc exec web sh -c 'echo later >/proc/1/fd/1'
-soon has later logs
+soon is 'bye 7 run 8 bye 8 later' cat last
+kill $follower
 has 'bye 8' curl -fsS --unix-socket "${DOCKER_HOST#unix://}" "http://shoal/shoal/v1/services/web/logs?tail=1&until=$before"
 
 # The managers forget the task, and its node still has the lines.

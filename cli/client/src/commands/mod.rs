@@ -32,6 +32,7 @@ pub(crate) mod folder;
 pub(crate) mod image;
 mod ingress;
 mod inspect;
+mod log_tail;
 mod login;
 mod logs;
 mod logs_by_name;

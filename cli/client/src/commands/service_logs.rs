@@ -4,9 +4,11 @@ use crate::args::container::LogFlags;
 use crate::args::service::LogsArgs;
 use crate::client::{Call, Client};
 use crate::commands::bookmark::Bookmark;
+use crate::commands::log_tail::LogTail;
 use crate::commands::logs::write_out;
 use crate::commands::short_id;
 use crate::error::{CliError, Result};
+use crate::program::program_name;
 use crate::spec::parse;
 use crate::wait::resuming;
 use futures_util::StreamExt as _;
@@ -17,6 +19,10 @@ use shoal_wire::v1::log::{
     LogLine, LogStream, LogsLine, LogsQuery, SERVICE_LOGS, STACK_LOGS, TASK_LOGS,
 };
 use std::time::SystemTime;
+
+/// How many more lines of each container a follower asks for, to get those that were written since
+/// it has read the tail.
+const CATCH_UP_LINES: u64 = 500;
 
 pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
     let name = args.service.as_str();
@@ -93,32 +99,51 @@ async fn print_logs(
     grep: Option<String>,
     head: &mut dyn FnMut(&LogLine) -> String,
 ) -> Result<()> {
-    let first = query(flags, grep)?;
+    let mut first = query(flags, grep)?;
+    let mut print = |line: &LogLine| -> Result<()> {
+        let time = if flags.timestamps { format!("{} ", line.time) } else { String::new() };
+        let text = format!("{time}{}{}", head(line), line.text);
+        write_out(text.as_bytes(), line.stream == LogStream::Stderr)
+    };
+    let mut tail = LogTail::new(first.tail.unwrap_or_default());
+    // Docker's client shows that many lines of each task.
+    if let Some(count) = first.tail.filter(|count| *count > 0 && program_name() != "docker") {
+        let past = call(&LogsQuery { follow: false, ..first.clone() });
+        let mut keep = |line: LogLine| -> Result<()> {
+            tail.push(line);
+            Ok(())
+        };
+        let outcome = read_lines(past, flags, &mut keep).await;
+        tail.take().iter().try_for_each(&mut print)?;
+        // A follower asks again anyway, and meets any error that lasts.
+        if !flags.follow {
+            return outcome;
+        }
+        first.tail = Some(count.saturating_add(CATCH_UP_LINES));
+    }
     let mut bookmark = Bookmark::default();
     let mut attempt = async || {
         let mut query = first.clone();
         bookmark.open(SystemTime::now().into(), &mut query.since, &mut query.tail);
-        print_lines(call(&query), flags, &mut bookmark, &mut *head).await
+        let mut print_if_new = |line: LogLine| {
+            let is_new = tail.precedes(&line) && bookmark.is_new(source(&line), &line.time);
+            if is_new { print(&line) } else { Ok(()) }
+        };
+        read_lines(call(&query), flags, &mut print_if_new).await
     };
     if flags.follow { resuming(client, attempt).await } else { attempt().await }
 }
 
-async fn print_lines(
+async fn read_lines(
     call: Call,
     flags: &LogFlags,
-    bookmark: &mut Bookmark,
-    head: &mut dyn FnMut(&LogLine) -> String,
+    take: &mut dyn FnMut(LogLine) -> Result<()>,
 ) -> Result<()> {
     let mut lines = call.json_lines().await?;
     let mut is_complete = true;
     while let Some(line) = lines.next().await.transpose()? {
         match line {
-            LogsLine::Line(line) if !bookmark.is_new(source(&line), &line.time) => {}
-            LogsLine::Line(line) => {
-                let time = if flags.timestamps { format!("{} ", line.time) } else { String::new() };
-                let text = format!("{time}{}{}", head(&line), line.text);
-                write_out(text.as_bytes(), line.stream == LogStream::Stderr)?;
-            }
+            LogsLine::Line(line) => take(line)?,
             LogsLine::Silent(silent) => {
                 eprintln!("error from node {}: {}", silent.node, silent.error);
                 is_complete = false;
