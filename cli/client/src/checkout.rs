@@ -88,7 +88,7 @@ pub(crate) fn git(dir: &Path, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Vec<
 #[derive(Debug, Clone)]
 pub(crate) struct ContextFilter {
     pub(crate) checkout: Arc<Checkout>,
-    /// Paths in the context that stay on this machine.
+    /// Paths in the context that stay on this machine, with all that is below them.
     pub(crate) left_out: Vec<PathBuf>,
     /// Whether everything that is called `.git` or `.DS_Store` does too.
     pub(crate) omits_git: bool,
@@ -96,7 +96,8 @@ pub(crate) struct ContextFilter {
 
 impl ContextFilter {
     pub(crate) fn omits(&self, path: &Path) -> bool {
-        (self.omits_git && is_bookkeeping(path)) || self.left_out.iter().any(|it| it == path)
+        (self.omits_git && is_bookkeeping(path))
+            || self.left_out.iter().any(|it| path.starts_with(it))
     }
 }
 

@@ -19,7 +19,8 @@ in_project first
 git init -q -b main
 mkdir conf
 echo one >conf/app.conf; echo one >index.html; echo hello >motd
-echo .env >.gitignore; echo UNUSED=1 >.env
+printf '%s\n' .env .idea '*.log' >.gitignore; echo UNUSED=1 >.env
+mkdir .idea; touch .idea/workspace.xml debug.log .DS_Store
 # The first stage gives other bytes each time that it runs.
 cat >Dockerfile <<'END'
 FROM busybox AS assets
@@ -108,7 +109,7 @@ ann rollback
 is one ann svc exec web cat /www/index.html
 
 echo junk >>.git/info/exclude; touch junk
-has 'git ignores, such as `junk`,' ann deploy --plan
+has 'another image: `junk`' ann deploy --plan
 
 # A file that can't be read sends no command to another cluster.
 echo '}{' >>compose.yaml

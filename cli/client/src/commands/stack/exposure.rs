@@ -1,16 +1,17 @@
-//! Keeps out of a build's context what is no part of the commit: git's own files, and the secrets
-//! and env files that git lacks. `COPY . .` would put them into the image, and so onto the disks of
-//! the nodes, and each laptop would build another image.
+//! Keeps out of a build's context what is no part of the commit: git's own files, the litter of
+//! tools, and the secrets and env files that git lacks. `COPY . .` would put them into the image,
+//! and so onto the disks of the nodes, and each laptop would build another image.
 
 use super::files::Loaded;
+use super::litter::is_litter;
 use crate::checkout::{ContextFilter, git, is_bookkeeping};
 use crate::commands::build_context::LocalContext;
 use shoal_model::stack::Dialect;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// How many files one note names.
-const NAMES_MAX: usize = 3;
+const NAMES_MAX: usize = 5;
 
 /// How to send the context, and the lines that tell the user about it. What the Dockerfile or an
 /// exception in `.dockerignore` names is sent. So is everything in Swarm's dialect, where a stack
@@ -49,16 +50,27 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
             left_out.push(path.to_owned());
         }
     }
+    let mut ignored = ignored_by_git(context, loaded);
+    ignored.retain(|path| !is_excepted(path) && !words.iter().any(|word| path == Path::new(word)));
+    let (litter, sent): (Vec<_>, Vec<_>) =
+        ignored.into_iter().partition(|path| is_litter(path, &dockerfile) && !is_wanted(path));
+    left_out.extend(litter);
     if let Some(first) = left_out.first() {
-        let names = Vec::from_iter(left_out.iter().map(|path| format!("`{}`", path.display())));
         notes.push(format!(
             "The build does not get {}. If it needs such a file, add a line like `!{}` to {}",
-            names.join(", "),
+            listed(&left_out),
             first.display(),
             context.rules_path.display()
         ));
     }
-    notes.extend(ignored_by_git(context, loaded, &words));
+    if !sent.is_empty() {
+        notes.push(format!(
+            "The build gets files that git ignores, so another checkout may give another image: \
+             {}. Unless it needs them, list them in {}",
+            listed(&sent),
+            context.rules_path.display()
+        ));
+    }
     (ContextFilter { checkout, left_out, omits_git }, notes)
 }
 
@@ -69,26 +81,25 @@ fn is_private(path: &Path, loaded: &Loaded) -> bool {
         || path.read_dir().is_ok_and(|all| all.flatten().all(|it| files.contains(&it.path())))
 }
 
-/// Such files may be the results of the user's own build step, so they are sent. The note leaves
-/// out those that are among the `words` of the Dockerfile.
-fn ignored_by_git(context: &LocalContext, loaded: &Loaded, words: &[&str]) -> Option<String> {
+/// The topmost paths that git ignores, and that no other rule keeps out of the context.
+fn ignored_by_git(context: &LocalContext, loaded: &Loaded) -> Vec<PathBuf> {
     let listing = git(&context.dir, &["ls-files", "-zoi", "--exclude-standard", "--directory"]);
     let listing = String::from_utf8_lossy(&listing);
     let is_stray = |name: &&str| {
-        !words.contains(name)
-            && *name != "."
+        *name != "."
             && !is_bookkeeping(Path::new(name))
             && !is_private(&context.dir.join(name), loaded)
             && !context.rules.excludes(name.as_bytes()).unwrap_or(false)
     };
     let names = listing.split_terminator('\0').map(|name| name.trim_end_matches('/'));
-    let names = Vec::from_iter(names.filter(is_stray).take(NAMES_MAX));
-    (!names.is_empty()).then(|| {
-        format!(
-            "The build gets files that git ignores, such as `{}`, so another checkout may give \
-             another image. Unless it needs them, list them in {}",
-            names.join("`, `"),
-            context.rules_path.display()
-        )
-    })
+    names.filter(is_stray).map(PathBuf::from).collect()
+}
+
+fn listed(paths: &[PathBuf]) -> String {
+    let names = paths.iter().take(NAMES_MAX).map(|path| format!("`{}`", path.display()));
+    let names = Vec::from_iter(names).join(", ");
+    match paths.len().saturating_sub(NAMES_MAX) {
+        0 => names,
+        more => format!("{names} and {more} more"),
+    }
 }

@@ -18,6 +18,7 @@ mod gained_rights;
 mod image_names;
 mod images;
 mod kept_images;
+mod litter;
 mod objects;
 mod outcome;
 mod previews;
