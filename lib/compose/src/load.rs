@@ -378,6 +378,12 @@ impl<'a, 'b> Loader<'a, 'b> {
             own.is_none_or(|own| own.text != value.text)
         });
         all.extend(found.into_iter().chain(winning));
+        // As in Compose, the name comes last, so the lines of `.env` have used that file's own.
+        // Every checkout gets the same one, as if it were in git.
+        let stack = self.ledger.supply.and_then(|supply| supply.stack);
+        if let Some(name) = stack.filter(|_| !outer.contains_key(PROJECT_NAME)) {
+            all.insert(PROJECT_NAME.to_owned(), Filled::named(PROJECT_NAME, name, Origin::Git));
+        }
         Ok(all)
     }
 

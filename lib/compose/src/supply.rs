@@ -20,6 +20,9 @@ const STRUCTURE: &str =
 #[derive(Clone, Copy)]
 pub struct Supply<'a> {
     pub stored: &'a StackVariables,
+    /// The stack's name, which the files get as `COMPOSE_PROJECT_NAME` unless the environment has
+    /// that variable.
+    pub stack: Option<&'a str>,
     /// Whether what is stored wins against a local file that differs.
     pub prefers_stored: bool,
     /// Whether the `.env` of the working directory counts too, as it does if the user has named no
@@ -36,6 +39,7 @@ impl<'a> Supply<'a> {
     pub fn of(stored: &'a StackVariables) -> Self {
         Self {
             stored,
+            stack: None,
             prefers_stored: false,
             reads_working_env: false,
             is_in_git: &|_| false,

@@ -37,6 +37,22 @@ fn a_fresh_clone_gets_the_same_services_and_no_value_that_they_lack() {
 }
 
 #[test]
+fn only_the_lines_of_the_env_file_use_its_own_project_name_also_for_a_fresh_clone() {
+    let file = "services: {a: {image: '${COMPOSE_PROJECT_NAME}:${TAG}', env_file: a.env}}";
+    let laptop = [
+        (".env", "COMPOSE_PROJECT_NAME=basic\nTAG=${COMPOSE_PROJECT_NAME}-1\n"),
+        ("a.env", "STACK=${COMPOSE_PROJECT_NAME}\nVERSION=${TAG}\n"),
+    ];
+    let (first, cluster) = first_deployment_of(file, &laptop, &[]);
+    assert_eq!(first.services[0].image(), "s:basic-1");
+    for files in [&laptop[..], &[]] {
+        let (again, taken) = deploy(file, files, &[], &cluster).unwrap();
+        assert_eq!(again.services[0].spec, first.services[0].spec);
+        assert!(taken.differences.is_empty(), "{taken:?}");
+    }
+}
+
+#[test]
 fn the_template_has_no_values_and_gives_the_same_services() {
     let (first, cluster) = first_deployment(&[("TAG", "abc")]);
     let template = deploy(FILE, &[], &[("TAG", "abc")], &cluster).unwrap().1.request.template;
@@ -126,8 +142,16 @@ fn the_usual_env_file_stays_private_when_another_takes_its_place() {
 
 /// The stack, and what the cluster answers afterwards.
 fn first_deployment(environment: &[(&str, &str)]) -> (Stack, StackVariables) {
+    first_deployment_of(FILE, &LAPTOP, environment)
+}
+
+fn first_deployment_of(
+    file: &str,
+    others: &[(&str, &str)],
+    environment: &[(&str, &str)],
+) -> (Stack, StackVariables) {
     let mut cluster = StackVariables { available: true, ..Default::default() };
-    let (stack, Taken { request, .. }) = deploy(FILE, &LAPTOP, environment, &cluster).unwrap();
+    let (stack, Taken { request, .. }) = deploy(file, others, environment, &cluster).unwrap();
     let stored = |TakenVariable { key, value }| StoredVariable { key, value, ..Default::default() };
     cluster.variables = request.values.into_iter().map(stored).collect();
     cluster.files = request.files;
@@ -157,7 +181,7 @@ fn deploy(
         read: &read,
         check_link: &|_, _| Ok(()),
     };
-    let project = load_with(&input, Supply::of(stored))?;
+    let project = load_with(&input, Supply { stack: Some("s"), ..Supply::of(stored) })?;
     let stack = convert(&project, "s", &StackBasis::default(), true)?;
     let taken = project.taken(&stack)?;
     Ok((stack, taken))

@@ -89,6 +89,7 @@ fn load(
     let reads_working_env = flags.compose_file.is_empty();
     let supply = Supply {
         stored,
+        stack: Some(name),
         prefers_stored,
         reads_working_env,
         is_in_git: &is_in_git,
@@ -96,8 +97,7 @@ fn load(
     };
     let input = input(flags, &read)?;
     let files = files_to_deploy(&input, supply)?;
-    let mut input = Input { files: &files, ..input };
-    input.variables.entry(PROJECT_NAME.to_owned()).or_insert_with(|| name.to_owned());
+    let input = Input { files: &files, ..input };
     let mut project = compose::load_with(&input, supply)?;
     let mut mask = Mask::new(name, stored, &project.fillings(name));
     masking::install((!args.wait.show_values).then(|| mask.clone()));
