@@ -12,13 +12,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum amount drained from an abandoned request: 1 GiB. A client that has its response stops
-/// long before.
-const REST_BYTES_MAX: usize = 1 << 30;
-/// How long it may take.
-const REST_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long the answer waits for the rest of its request.
+const ANSWER_DELAY_MAX: Duration = Duration::from_secs(10);
+/// How long the rest is read. That goes on well after the answer, because a client reports a failed
+/// write even if the answer has arrived just before.
+const REST_TIME_MAX: Duration = Duration::from_secs(60);
+/// A client that sends nothing for so long has given up the rest.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The task that drains the part of a request that its handler left unread.
 #[derive(Clone, Default)]
@@ -30,12 +33,12 @@ impl Rest {
         Body::new(Upload { body: Some(body), rest: self.clone(), stopping: stopping.clone() })
     }
 
-    /// Waits for the rest of a body that the handler has already dropped.
+    /// Waits a while for the rest of a body that the handler has already dropped.
     pub(crate) async fn taken(&self) {
         let reading = self.0.lock().take();
         if let Some(reading) = reading {
-            // The reading task can't fail, and the handler's response would stand even if it did.
-            drop(reading.await);
+            // The handler's response stands, whether or not the reading has ended.
+            drop(timeout(ANSWER_DELAY_MAX, reading).await);
         }
     }
 }
@@ -94,11 +97,5 @@ impl Drop for Upload {
 }
 
 async fn read(mut body: Incoming) {
-    let mut count = 0;
-    while let Some(Ok(frame)) = body.frame().await {
-        count += frame.data_ref().map_or(0, Bytes::len);
-        if count > REST_BYTES_MAX {
-            return;
-        }
-    }
+    while let Ok(Some(Ok(_))) = timeout(SILENCE_MAX, body.frame()).await {}
 }

@@ -3,6 +3,7 @@
 use crate::cluster::FakeCluster;
 use crate::harness::{Server, clients};
 use crate::shared::{Test, block_on};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 pub(crate) const TESTS: &[Test] = &[
     ("containers::docker_clients_run_containers", || block_on(docker_clients_run_containers())),
@@ -198,11 +199,22 @@ async fn an_error_is_heard_by_a_client_that_still_sends() {
     let server = Server::start(FakeCluster::default()).await;
     for client in clients() {
         for (line, told) in [("load", "archive"), ("import -c 'NOSUCH x' -", "NOSUCH")] {
-            let script = format!("head -c 200M /dev/zero | {client} {line} 2>&1 || true");
+            let script = format!("head -c 20M /dev/zero | {client} {line} 2>&1 || true");
             let output = server.docker_shell(&script).await;
             assert!(output.contains(told) && !output.contains("pipe"), "{output}");
         }
     }
+    // A client on a slow link is answered long before its end, and its next writes still succeed.
+    let mut slow = tokio::net::UnixStream::connect(server.socket()).await.unwrap();
+    let head = "POST /nowhere HTTP/1.1\r\nHost: shoal\r\nContent-Length: 100000000\r\n\r\n";
+    slow.write_all(head.as_bytes()).await.unwrap();
+    let (mut status, pause) = ([0_u8; 12], std::time::Duration::from_millis(100));
+    while tokio::time::timeout(pause, slow.read_exact(&mut status)).await.is_err() {
+        slow.write_all(b"x").await.unwrap();
+    }
+    assert_eq!(&status, b"HTTP/1.1 404");
+    slow.write_all(&vec![0; 4 << 20]).await.unwrap();
+    drop(slow);
     server.stop().await;
 }
 
