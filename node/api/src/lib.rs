@@ -62,6 +62,7 @@ mod hijack;
 mod json;
 mod metrics;
 mod ops;
+mod pacer;
 mod ps;
 mod refusal;
 mod request;

@@ -113,7 +113,10 @@ pub(crate) fn streaming(
     body: impl Stream<Item = Bytes> + Send + 'static,
 ) -> Response {
     let stopping = api.stopping.clone();
-    let body = api.turns.paced(&api.caller, body.boxed());
+    let body = match api.turns.paced(&api.caller, body.boxed()) {
+        Ok(body) => body,
+        Err(refusal) => return refusal.into_response(),
+    };
     let body = body.map(Ok::<_, Infallible>).take_until(stopping.cancelled_owned());
     ([(CONTENT_TYPE, media_type)], Body::from_stream(body)).into_response()
 }

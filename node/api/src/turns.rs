@@ -4,6 +4,8 @@
 //! node. A response that follows something gives up its turn once its headers are ready.
 
 use crate::caller::Caller;
+use crate::error::{ApiError, ApiResult};
+use crate::pacer::Pacer;
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
 use bytes::Bytes;
@@ -14,8 +16,6 @@ use http::header::CONTENT_LENGTH;
 use shoal_spawn::semaphores::{Permit, Semaphores};
 use shoal_transport::query::CallShares;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
-use tokio::sync::Notify;
 
 /// For all clients of the read-only socket together.
 const READER_TURNS: usize = 8;
@@ -26,6 +26,8 @@ const IDENTITY_TURNS: usize = 4;
 /// The questions to the leader that are under way for one of them. A stream has no turn, and may
 /// ask many times a second.
 const IDENTITY_QUESTIONS: usize = 8;
+/// The watches, logs and sessions of builds that one of them has open.
+const IDENTITY_STREAMS: usize = 128;
 /// A longer answer keeps its identity's turn until it is sent, and is sent in pieces of this size.
 const SHORT_ANSWER_BYTES_MAX: usize = 64 << 10;
 
@@ -36,7 +38,7 @@ pub(crate) struct Turns {
     team: Semaphores<()>,
     identities: Semaphores<Arc<str>>,
     questions: Semaphores<Arc<str>>,
-    /// Held while a stream of the identity computes, and not while it waits.
+    pacer: Pacer,
     streams: Semaphores<Arc<str>>,
     /// The builds of each identity, from the upload to the end. They leave the builder a turn for
     /// others, however many stacks the identity has.
@@ -58,7 +60,8 @@ impl Turns {
             team: Semaphores::new(TEAM_TURNS),
             identities: Semaphores::new(IDENTITY_TURNS),
             questions: Semaphores::new(IDENTITY_QUESTIONS),
-            streams: Semaphores::new(1),
+            pacer: Pacer::new(),
+            streams: Semaphores::new(IDENTITY_STREAMS),
             builds: Semaphores::new(shoal_build::builds_at_once() * 3 / 4),
             node_calls: Arc::default(),
         }
@@ -85,52 +88,33 @@ impl Turns {
         Some(self.questions.take(Arc::clone(&caller.name)).await)
     }
 
-    /// Makes all streams of one identity compute one after the other. Hundreds of them then delay
-    /// other callers and the node's heartbeats no more than one does.
+    /// Counts one more stream of the caller, until the permit is dropped. Each holds a piece of its
+    /// answer in memory.
+    pub(crate) fn open_stream(&self, caller: &Caller) -> ApiResult<Option<Permit>> {
+        if caller.is_admin() {
+            return Ok(None);
+        }
+        self.streams.try_take(Arc::clone(&caller.name)).map(Some).ok_or_else(|| {
+            ApiError::unavailable(format!(
+                "`{}` has {IDENTITY_STREAMS} streams open on this manager: close some of its \
+                 tabs, watches and followed logs",
+                caller.name
+            ))
+        })
+    }
+
+    /// Keeps a stream within the caller's share of streams and of processor time.
     pub(crate) fn paced(
-        self: &Arc<Self>,
+        &self,
         caller: &Caller,
         body: BoxStream<'static, Bytes>,
-    ) -> BoxStream<'static, Bytes> {
-        if caller.is_admin() {
-            return body;
-        }
-        let (turns, name) = (Arc::clone(self), Arc::clone(&caller.name));
-        let paced = PacedStream { turns, name, body, woken: Arc::default() };
-        stream::unfold(paced, PacedStream::next_piece).boxed()
-    }
-}
-
-struct PacedStream {
-    turns: Arc<Turns>,
-    name: Arc<str>,
-    body: BoxStream<'static, Bytes>,
-    woken: Arc<Woken>,
-}
-
-#[derive(Default)]
-struct Woken(Notify);
-
-impl Wake for Woken {
-    fn wake(self: Arc<Self>) {
-        self.0.notify_one();
-    }
-}
-
-impl PacedStream {
-    async fn next_piece(mut self) -> Option<(Bytes, Self)> {
-        let waker = Waker::from(Arc::clone(&self.woken));
-        loop {
-            let turn = self.turns.streams.take(Arc::clone(&self.name)).await;
-            // All other work goes first, and the identity's other streams queue up meanwhile.
-            tokio::task::yield_now().await;
-            let polled = self.body.poll_next_unpin(&mut Context::from_waker(&waker));
-            drop(turn);
-            if let Poll::Ready(piece) = polled {
-                return Some((piece?, self));
-            }
-            self.woken.0.notified().await;
-        }
+    ) -> ApiResult<BoxStream<'static, Bytes>> {
+        let Some(permit) = self.open_stream(caller)? else { return Ok(body) };
+        let hold = move |piece: Bytes| {
+            let _held = &permit;
+            piece
+        };
+        Ok(self.pacer.pace(Arc::clone(&caller.name), body).map(hold).boxed())
     }
 }
 
@@ -207,19 +191,15 @@ mod tests {
         assert!(answer(100).is_some());
     }
 
-    #[tokio::test]
-    async fn a_stream_waits_only_while_another_of_its_identity_computes() {
-        let turns = Arc::new(Turns::new());
-        let ready = |name: &str| turns.paced(&viewer(name), stream::iter([Bytes::new()]).boxed());
-        let ends = |mut body: BoxStream<'static, Bytes>| {
-            (0..9).any(|_| body.next().now_or_never().is_some())
-        };
-        let mut idle = turns.paced(&viewer("ann"), stream::pending().boxed());
-        assert!((0..9).all(|_| idle.next().now_or_never().is_none()));
-        let computing = turns.streams.try_take(Arc::from("ann")).unwrap();
-        assert!(!ends(ready("ann")) && ends(ready("bob")));
-        drop(computing);
-        assert!(ends(ready("ann")));
+    #[test]
+    fn an_identity_has_only_so_many_streams() {
+        let turns = Turns::new();
+        let open = |name: &str| turns.paced(&viewer(name), stream::pending().boxed()).ok();
+        let mut held: Vec<_> = (0..400).filter_map(|_| open("ann")).collect();
+        assert_eq!(held.len(), IDENTITY_STREAMS);
+        assert!(open("bob").is_some());
+        held.truncate(IDENTITY_STREAMS - 1);
+        assert!(open("ann").is_some());
     }
 
     #[test]

@@ -11,6 +11,7 @@ use tokio_rustls::server::TlsStream;
 
 const KEEPALIVE_IDLE_S: u32 = 30;
 const BUFFER_BYTES: usize = 32 << 10;
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// What is read from a client before it is trusted. The largest head of a request fits, with the
 /// body of a login.
 const UNTRUSTED_BYTES_MAX: u64 = 96 << 10;
@@ -24,6 +25,8 @@ pub(super) async fn relay(
 ) -> io::Result<()> {
     let (tcp, _) = tls.get_ref();
     tcp.set_nodelay(true)?;
+    // The kernel would otherwise take megabytes for each client that reads nothing.
+    socket2::SockRef::from(tcp).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     // Only a probe tells a client that is gone from one that has nothing more to send.
     setsockopt(tcp, sockopt::KeepAlive, &true)?;
     setsockopt(tcp, sockopt::TcpKeepIdle, &KEEPALIVE_IDLE_S)?;

@@ -62,6 +62,10 @@ refused 'you have too many terminals' dan svc exec shop_web true
 shoal svc exec shop_web true
 hold vera 100 'GET /services/shop_web/logs?stdout=1&follow=1'
 soon has 'you have too many streams' as vera api '/services/shop_web/logs?stdout=1' -o -
+rm vera.log
+hold vera 30 'GET /shoal/v1/watch'
+has '128 streams open' as vera api /shoal/v1/watch
+has shop_web as vera shoal svc ls
 has hello dan svc logs shop_web
 kill "${started[@]}"
 soon dan svc exec shop_web true

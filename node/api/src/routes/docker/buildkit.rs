@@ -43,10 +43,12 @@ async fn grpc(State(api): State<Api>, request: Request) -> ApiResult {
 
 async fn session(State(api): State<Api>, request: Request) -> ApiResult {
     let id = session_key(&api, grpc::header(request.headers(), SESSION_HEADER));
+    let permit = api.turns.open_stream(&api.caller)?;
     let host = async move |connection| {
         if let Err(err) = api.buildkit.host_session(&id, connection, &api.stopping).await {
             tracing::debug!(%err, "the session of a build was refused");
         }
+        drop(permit);
     };
     upgrade(request, Box::new(|connection| Box::pin(async move { host(connection).await })))
 }
