@@ -127,9 +127,15 @@ impl ControlOps for Daemon {
         request: ControlRequest,
     ) -> Result<ControlFrames, RpcError> {
         let (manager, _) = self.lifecycle.state().require_manager()?;
+        let is_login = actor.credential.is_some();
+        let answering = async move { manager.control().answer_user(actor, request).await };
         // A change of several Raft entries must not stop halfway when its client hangs up.
-        let answering =
-            shoal_spawn::spawn(async move { manager.control().answer_user(actor, request).await });
+        let answering = if is_login {
+            // A login has more questions under way than the runtime has threads.
+            shoal_spawn::spawn(shoal_spawn::poll_blocking(Box::pin(answering)))
+        } else {
+            shoal_spawn::spawn(answering)
+        };
         let answer = answering
             .await
             .map_err(|err| RpcError::new(ErrorCode::OutcomeUnknown, chain(&err)))??;

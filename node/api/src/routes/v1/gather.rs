@@ -63,7 +63,12 @@ impl Gathering {
         let peers = peers::all(&api);
         let (calls, seen) = Default::default();
         let gathering = Self { api, query, out, peers, calls, seen, is_following: false };
-        let task = AbortOnDropHandle::new(shoal_spawn::spawn(gathering.run()));
+        let task = AbortOnDropHandle::new(if gathering.api.caller.is_admin() {
+            shoal_spawn::spawn(gathering.run())
+        } else {
+            // Many searches of the past would otherwise occupy all threads of the runtime.
+            shoal_spawn::spawn(shoal_spawn::poll_blocking(Box::pin(gathering.run())))
+        });
         let next = |(mut lines, task): (mpsc::Receiver<_>, _)| async move {
             Some((lines.recv().await?, (lines, task)))
         };
