@@ -6,6 +6,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::ops::LocalState;
 use crate::state::Api;
 use crate::task_list::{self, Row};
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_model::access::Actor;
@@ -14,14 +15,15 @@ use shoal_model::control::request::{
     ListRepairedTasks, ListServices, ListTasks, ListVolumes, ReviewChange,
 };
 use shoal_model::control::{
-    ControlRequest, NetworkView, NodeView, PlannedChange, Request, Response, ServiceView,
-    WatchEvent, WatchRequest, only_match,
+    ControlRequest, ControlResponse, NetworkView, NodeView, PlannedChange, Request, Response,
+    ServiceView, WatchEvent, WatchRequest, only_match,
 };
 use shoal_model::rpc::RpcError;
 use shoal_model::secret::SecretKind;
 use shoal_model::{Cluster, NodeId, SecretId, ServiceId, Task, Volume};
 use shoal_wire::v1::ErrorCode;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Refuses, in Docker's words, requests that only a manager can answer.
 pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
@@ -69,15 +71,13 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     if !only_looks(&request) {
         api.caller.require(Permission::Write, "this request")?;
     }
-    let _turn = match request {
-        // The answer cancels builds, so a deployer must not be able to hold this question up.
-        ControlRequest::MayBuild(_) => None,
-        _ => api.turns.question(&api.caller).await,
-    };
-    let answer = api.control.control(api.caller.actor()?, request).await?;
+    // The answer cancels builds, so a deployer must not be able to hold this question up.
+    let is_urgent = matches!(request, ControlRequest::MayBuild(_));
     // The first frame acknowledges a write, even if the stream breaks after it.
     let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };
-    let mut frames: Vec<_> = answer.take(wanted).try_collect().await?;
+    let asking = frames_of(api, request, wanted)?;
+    let mut frames =
+        if is_urgent { asking.await? } else { api.turns.question(&api.caller, asking).await? };
     api.audit.hears(&frames);
     if api.caller.is_reader() {
         let redacted: Option<_> = frames.into_iter().map(redact::frame).collect();
@@ -85,6 +85,19 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
         frames = redacted.ok_or_else(|| ApiError::new(http::StatusCode::FORBIDDEN, refusal))?;
     }
     Ok(Response::from_frames(frames)?)
+}
+
+/// Sends the request once it is awaited, and reads at most `wanted` frames.
+fn frames_of(
+    api: &Api,
+    request: ControlRequest,
+    wanted: usize,
+) -> ApiResult<BoxFuture<'static, ApiResult<Vec<ControlResponse>>>> {
+    let (control, actor) = (Arc::clone(&api.control), api.caller.actor()?);
+    Ok(Box::pin(async move {
+        let answer = control.control(actor, request).await?;
+        ApiResult::Ok(answer.take(wanted).try_collect::<Vec<_>>().await?)
+    }))
 }
 
 /// Asks as root, on behalf of somebody who is logging in. Only for requests that carry their own

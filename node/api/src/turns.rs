@@ -9,10 +9,12 @@ use crate::pacer::Pacer;
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::HeaderValue;
 use http::header::CONTENT_LENGTH;
+use shoal_spawn::AbortOnDropHandle;
 use shoal_spawn::semaphores::{Permit, Semaphores};
 use shoal_transport::query::CallShares;
 use std::sync::Arc;
@@ -80,12 +82,22 @@ impl Turns {
         Some(Turn { own, _shared: self.team.take(()).await })
     }
 
-    /// Waits until the caller may ask the leader one more question.
-    pub(crate) async fn question(&self, caller: &Caller) -> Option<Permit> {
-        if caller.is_admin() || caller.is_stranger() {
-            return None;
+    /// Awaits `asking` once the caller may ask the leader one more question. That is a task of its
+    /// own, because a stream whose client pauses is not polled, and would keep the turn.
+    pub(crate) async fn question<T: Send + 'static>(
+        self: &Arc<Self>,
+        caller: &Caller,
+        asking: BoxFuture<'static, ApiResult<T>>,
+    ) -> ApiResult<T> {
+        if caller.is_admin() {
+            return asking.await;
         }
-        Some(self.questions.take(Arc::clone(&caller.name)).await)
+        let (turns, name) = (Arc::clone(self), Arc::clone(&caller.name));
+        let task = AbortOnDropHandle::new(shoal_spawn::spawn(async move {
+            let _turn = turns.questions.take(name).await;
+            asking.await
+        }));
+        task.await.map_err(|_| ApiError::unavailable("the daemon is stopping"))?
     }
 
     /// Counts one more stream of the caller, until the permit is dropped. Each holds a piece of its
@@ -189,6 +201,15 @@ mod tests {
         let read = axum::body::to_bytes(long.pop().unwrap().into_body(), usize::MAX);
         assert_eq!(read.now_or_never().unwrap().unwrap().len(), 100_000);
         assert!(answer(100).is_some());
+    }
+
+    #[tokio::test]
+    async fn the_questions_of_a_paused_stream_give_their_turns_back() {
+        let (turns, ann) = (Arc::new(Turns::new()), viewer("ann"));
+        let ask = || turns.question(&ann, tokio::task::yield_now().map(Ok).boxed()).boxed();
+        let mut paused: Vec<_> = (0..IDENTITY_QUESTIONS).map(|_| ask()).collect();
+        assert!(paused.iter_mut().all(|question| question.now_or_never().is_none()));
+        assert!(ask().await.is_ok());
     }
 
     #[test]
