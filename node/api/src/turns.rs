@@ -163,7 +163,6 @@ fn is_free_for_readers(path: &str) -> bool {
 /// have turns of their own.
 fn is_free_for_team(path: &str) -> bool {
     matches!(path, "/_ping" | "/build" | "/build/cancel" | "/session" | "/grpc")
-        || path.starts_with("/shoal/v1/build/contexts/")
 }
 
 #[cfg(test)]
@@ -230,6 +229,7 @@ mod tests {
         let mut held: Vec<_> = (0..IDENTITY_TURNS).map(|_| take(&viewer("ann"))).collect();
         assert!(held.iter().all(|turn| matches!(turn, Some(Some(_)))));
         assert!(take(&viewer("ann")).is_none());
+        assert!(turns.take(&viewer("ann"), "/shoal/v1/build/contexts/a").now_or_never().is_none());
         assert!(matches!(take(&viewer("bob")), Some(Some(_))));
         assert!(matches!(take(&Caller::new("proxy", Permission::Read)), Some(Some(_))));
         assert!(matches!(take(&Caller::new("root", Permission::Write)), Some(None)));
