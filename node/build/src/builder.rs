@@ -13,7 +13,7 @@ use crate::kept_context;
 use crate::options::{BuildOptions, CachePlace, Progress, StepEvent};
 use crate::outline;
 use crate::plan::Plan;
-use crate::turns::{Turn, Turns};
+use crate::turns::{Requester, Turn, Turns};
 use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
 use shoal_dockerfile::Finding;
@@ -240,12 +240,13 @@ impl Builder {
     /// The turn of a build for a stack. Its client is told if it has to wait.
     async fn turn(&self, build: &Build, progress: &mpsc::Sender<Progress>) -> Result<Option<Turn>> {
         let Some(stack) = build.options.stack() else { return Ok(None) };
-        if let Some(turn) = self.turns.try_take(stack) {
+        let requester = Requester { user: build.options.user.clone(), stack: stack.to_owned() };
+        if let Some(turn) = self.turns.try_take(&requester) {
             return Ok(Some(turn));
         }
         let event = StepEvent::Waiting("Waiting for other builds on this node to end".to_owned());
         progress.send(Progress { step: 0, event }).await.map_err(|_| BuildError::Cancelled)?;
-        Ok(Some(self.turns.take(stack).await))
+        Ok(Some(self.turns.take(&requester).await))
     }
 
     /// Builds the image. To stop it, use `cancel` and go on polling: the future removes its

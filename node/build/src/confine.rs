@@ -49,6 +49,8 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
         credentials: _,
         secrets: _,
         client: _,
+        // The daemon sets it.
+        user: _,
         contexts,
         names,
         cache_from,

@@ -73,6 +73,8 @@ pub struct BuildOptions {
     pub pushes: bool,
     /// The stack that the build is confined to. [`crate::confine()`] sets it.
     pub scope: Option<BuildScope>,
+    /// Who has asked for a build for a stack.
+    pub user: String,
 }
 
 /// The source that a name in `FROM` or `--from` refers to.

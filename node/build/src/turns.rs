@@ -10,11 +10,18 @@ pub fn builds_at_once() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).max(BUILDS_AT_ONCE_MIN)
 }
 
-/// The queue of the builds for stacks. One stack gets at most half of the turns, so that others
-/// pass it.
+/// The queue of the builds for stacks. What one user builds for one stack gets at most half of the
+/// turns, so that other stacks pass it, and so does an admin who repairs that stack.
 pub(crate) struct Turns {
     all: Semaphores<()>,
-    stacks: Semaphores<String>,
+    requesters: Semaphores<Requester>,
+}
+
+/// Who builds, and for which stack.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Requester {
+    pub(crate) user: String,
+    pub(crate) stack: String,
 }
 
 /// Lets one build run until it is dropped.
@@ -28,17 +35,19 @@ impl Turns {
     }
 
     const fn new(count: usize) -> Self {
-        Self { all: Semaphores::new(count), stacks: Semaphores::new(count / 2) }
+        Self { all: Semaphores::new(count), requesters: Semaphores::new(count / 2) }
     }
 
     /// Waits for a turn, in the order of arrival.
-    pub(crate) async fn take(&self, stack: &str) -> Turn {
-        Turn { _permits: [self.stacks.take(stack.to_owned()).await, self.all.take(()).await] }
+    pub(crate) async fn take(&self, requester: &Requester) -> Turn {
+        Turn { _permits: [self.requesters.take(requester.clone()).await, self.all.take(()).await] }
     }
 
     /// A turn, if there is one without waiting.
-    pub(crate) fn try_take(&self, stack: &str) -> Option<Turn> {
-        Some(Turn { _permits: [self.stacks.try_take(stack.to_owned())?, self.all.try_take(())?] })
+    pub(crate) fn try_take(&self, requester: &Requester) -> Option<Turn> {
+        Some(Turn {
+            _permits: [self.requesters.try_take(requester.clone())?, self.all.try_take(())?],
+        })
     }
 }
 
@@ -50,11 +59,14 @@ mod tests {
     #[test]
     fn one_stack_leaves_turns_to_others_and_all_share_a_bound() {
         let turns = Turns::new(4);
-        let shop = [(); 2].map(|()| turns.try_take("shop").unwrap());
-        let mut third = Box::pin(turns.take("shop"));
+        let of = |user: &str, stack: &str| Requester { user: user.into(), stack: stack.into() };
+        let dan = of("dan", "shop");
+        let shop = [(); 2].map(|()| turns.try_take(&dan).unwrap());
+        let mut third = Box::pin(turns.take(&dan));
         assert!(third.as_mut().now_or_never().is_none());
-        let _others = ["bank", "blog"].map(|stack| turns.try_take(stack).unwrap());
-        assert!(turns.try_take("wiki").is_none());
+        let _others =
+            [of("dan", "bank"), of("root", "shop")].map(|it| turns.try_take(&it).unwrap());
+        assert!(turns.try_take(&of("dan", "wiki")).is_none());
         drop(shop);
         assert!(third.now_or_never().is_some());
     }

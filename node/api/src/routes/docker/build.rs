@@ -75,6 +75,7 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     api.audit.object(&first_name.unwrap_or_default(), stack.as_deref());
     if let Some(stack) = &stack {
         require_room(&api, options.names.len())?;
+        options.user = api.caller.name.to_string();
         shoal_build::confine(&mut options, build_scope(&api, stack.clone()).await?)?;
         cancel_if_locked(&api, stack, &job.cancel);
     }
