@@ -13,7 +13,7 @@ use crate::kept_context;
 use crate::options::{BuildOptions, CachePlace, Progress, StepEvent};
 use crate::outline;
 use crate::plan::Plan;
-use crate::turns::{Requester, Turn, Turns};
+use crate::turns::{Requester, TURN_TIME_MAX, Turn, Turns, within};
 use crate::workspace::Workspace;
 use futures_util::future::BoxFuture;
 use shoal_dockerfile::Finding;
@@ -274,7 +274,7 @@ impl Builder {
     ) -> BoxFuture<'_, Result<Built>> {
         Box::pin(async move {
             let turn = cancel.run_until_cancelled(self.turn(&build, &progress)).await;
-            let _turn = turn.ok_or(BuildError::Cancelled)??;
+            let turn = turn.ok_or(BuildError::Cancelled)??;
             cancel
                 .run_until_cancelled(self.enforce(&build))
                 .await
@@ -296,7 +296,13 @@ impl Builder {
                 progress,
                 cancel,
             };
-            let built = Box::pin(build_all(&mut job, more)).await;
+            let cancel = job.cancel.clone();
+            let building = Box::pin(build_all(&mut job, more));
+            let built = if turn.is_some() {
+                within(TURN_TIME_MAX, &cancel, building).await
+            } else {
+                building.await
+            };
             drop(job);
             if let Err(err) = self
                 .prune(PruneOptions {

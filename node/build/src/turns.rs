@@ -1,7 +1,13 @@
 //! Bounds the builds for stacks that run on a node at once. An admin's other builds never wait.
 
+use crate::error::{Result, invalid};
+use futures_util::future::BoxFuture;
 use shoal_spawn::semaphores::{Permit, Semaphores};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
+/// How long one build keeps its turn.
+pub(crate) const TURN_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// A node with more cores runs one build for each.
 const BUILDS_AT_ONCE_MIN: usize = 4;
 
@@ -51,10 +57,37 @@ impl Turns {
     }
 }
 
+/// Cancels a build after `limit`, and waits until it has cleaned up.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    cancel: &CancellationToken,
+    mut build: BoxFuture<'_, Result<T>>,
+) -> Result<T> {
+    if let Ok(built) = tokio::time::timeout(limit, &mut build).await {
+        return built;
+    }
+    cancel.cancel();
+    build.await.map_err(|_| {
+        invalid(format!(
+            "a build for a stack ends after {} hours: build again to go on from its cached \
+             steps, or build the image elsewhere and push it to a registry",
+            limit.as_secs() / 3_600
+        ))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use futures_util::FutureExt as _;
+
+    #[tokio::test]
+    async fn a_build_that_outlasts_its_turn_is_cancelled_and_told_why() {
+        let cancel = CancellationToken::new();
+        let endless = cancel.cancelled().map(|()| Err(crate::error::BuildError::Cancelled));
+        let ended = within::<()>(Duration::ZERO, &cancel, endless.boxed()).await;
+        assert!(ended.unwrap_err().to_string().contains("ends after"));
+    }
 
     #[test]
     fn one_stack_leaves_turns_to_others_and_all_share_a_bound() {
