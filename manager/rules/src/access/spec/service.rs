@@ -73,6 +73,7 @@ impl<'a> Check<'a> {
         self.task(task, name);
         self.names_in_networks(spec);
         self.stop_grace_period(spec);
+        self.volumes_per_task(spec);
         self.endpoint(endpoint, name);
         routes.iter().for_each(|route| self.route(route));
         volumes.iter().for_each(|(volume, policy)| self.declared_policy(volume, name, policy));
@@ -128,6 +129,23 @@ impl<'a> Check<'a> {
         self.admins_only(period(spec) > had, "StopGracePeriod", what);
     }
 
+    /// Such a name makes a volume at each replacement of a task, where no share can refuse it. A
+    /// service keeps one that it has.
+    fn volumes_per_task(&mut self, spec: &ServiceSpec) {
+        if self.is_stored() || self.is_rollback() {
+            return;
+        }
+        for name in spec.task.named_volumes().filter(|name| is_per_task(name)) {
+            let mounts = |had: &ServiceSpec| had.task.named_volumes().any(|it| it == name);
+            let had = self.own_service(&spec.name).is_some_and(|own| own.specs().any(mounts));
+            let what = format!(
+                "mount `{name}`, which leaves a volume behind for every task: use \
+                 `{{{{.Task.Slot}}}}`, or a volume without a name"
+            );
+            self.admins_only(!had, "Mounts", what);
+        }
+    }
+
     /// `Apart` binds the other service too, and `Near` tells where it runs.
     fn affinity(&mut self, affinity: &Affinity) {
         let Affinity {
@@ -141,6 +159,12 @@ impl<'a> Check<'a> {
         let what = format_args!("place it by `{service}`, which is not a service of the stack");
         self.admins_only(is_outside, "Placement", what);
     }
+}
+
+/// The name of a volume has only plain placeholders, and no expressions.
+fn is_per_task(volume: &str) -> bool {
+    let mut placeholders = volume.split("{{").filter_map(|rest| rest.split_once("}}"));
+    placeholders.any(|(inner, _)| matches!(inner.trim(), ".Task.ID" | ".Task.Name"))
 }
 
 /// No form of a probe names a host.

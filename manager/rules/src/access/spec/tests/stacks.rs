@@ -98,6 +98,16 @@ fn a_later_stack_is_warned_of_a_volume_that_has_taken_its_name() {
 }
 
 #[test]
+fn a_deployer_adds_no_volume_that_each_new_task_makes_again() {
+    let mut fixture = Fixture::new();
+    for name in ["shop_data-{{.Task.ID}}", "shop_data-{{ .Task.Name }}"] {
+        fixture.refuses("for every task", mounting(volume(name)));
+    }
+    fixture.add_service(&web(mounting(volume("shop_data-{{.Task.ID}}"))));
+    fixture.passes(mounting(volume("shop_data-{{.Task.ID}}")));
+}
+
+#[test]
 fn no_volume_of_another_stack_is_mounted() {
     let mut fixture = Fixture::new();
     fixture.refuses("--volume bank_data", mounting(volume("bank_data")));
