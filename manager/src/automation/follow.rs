@@ -28,6 +28,8 @@ use tokio::sync::Semaphore;
 
 /// The longest time for all questions of one look at a tag.
 const LOOKUP_MAX: Duration = Duration::from_secs(60);
+/// A lookup that takes longer goes on without its turn.
+const TURN_TIME_MAX: Duration = Duration::from_secs(2);
 /// The longest wait before a service that was busy is looked at again. That asks no registry.
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Failures in a row after which the user is told. A single one is usual.
@@ -66,8 +68,7 @@ pub(super) async fn run(
             }
             Ok::<_, FollowError>(found)
         };
-        let found = tokio::time::timeout(LOOKUP_MAX, looking).await;
-        drop(turn);
+        let found = in_turn(turn, tokio::time::timeout(LOOKUP_MAX, looking)).await;
         let outcome = match found.unwrap_or(Err(FollowError::Silent)) {
             Ok(Found::Nothing(news)) => notes::tell(&context, id, NOTE, news).await,
             Ok(Found::Image(image, platforms)) => {
@@ -90,6 +91,17 @@ pub(super) async fn run(
         }
         tokio::time::sleep(period).await;
     }
+}
+
+/// Holds `turn` only for the start of a slow lookup. The services of one silent registry would
+/// otherwise keep all others waiting for an hour.
+async fn in_turn<T>(turn: impl Send, lookup: impl Future<Output = T>) -> T {
+    let mut lookup = std::pin::pin!(lookup);
+    if let Ok(found) = tokio::time::timeout(TURN_TIME_MAX, &mut lookup).await {
+        return found;
+    }
+    drop(turn);
+    lookup.await
 }
 
 /// The service, unless an update or a deployment is under way, or the user holds one. An update
@@ -245,4 +257,20 @@ async fn update(
 /// `sha256:` and twelve digits.
 fn short(digest: &Digest) -> String {
     digest.to_string().chars().take(19).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::{Instant, sleep};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_lookup_goes_on_and_lets_the_next_one_begin() {
+        let (lookups, began) = (Semaphore::new(1), Instant::now());
+        let slow = in_turn(lookups.acquire().await, sleep(LOOKUP_MAX));
+        let next = async { lookups.acquire().await.map(|_| began.elapsed()).unwrap() };
+        let ((), waited) = tokio::join!(slow, next);
+        assert!((TURN_TIME_MAX..2 * TURN_TIME_MAX).contains(&waited));
+        assert!(began.elapsed() >= LOOKUP_MAX);
+    }
 }
