@@ -5,6 +5,7 @@
 //! makes is removed, also after a crash.
 
 mod container;
+mod queue;
 
 use crate::backup::NAME;
 use crate::context::Context;
@@ -14,6 +15,7 @@ use crate::restore::{Space, crowded};
 use crate::retention::INSTANT;
 use container::{LABEL, NAME_PREFIX, spare_name};
 use futures_util::StreamExt as _;
+use queue::Queue;
 use shoal_agent::{EngineRuntime, TaskRuntime as _};
 use shoal_engine::{
     EngineError, EngineHandle, ListFilter, LogOptions, NodeGroup, Owner, RemoveOptions,
@@ -27,7 +29,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// A rehearsal leaves a tenth of the disk free, but this is enough on any disk.
@@ -43,7 +44,7 @@ const OUTPUT_CHARS_MAX: usize = 450;
 pub(crate) struct Rehearser {
     engine: EngineHandle,
     runtime: EngineRuntime,
-    turn: Arc<Mutex<()>>,
+    queue: Arc<Queue>,
 }
 
 /// A verdict that ends a rehearsal before it has passed.
@@ -52,10 +53,10 @@ type Step<T> = Result<T, RehearsalOutcome>;
 impl Rehearser {
     /// Removes what an earlier daemon has left, in the background.
     pub(crate) fn start(engine: EngineHandle, runtime: EngineRuntime) -> Self {
-        let rehearser = Self { engine, runtime, turn: Arc::default() };
+        let rehearser = Self { engine, runtime, queue: Arc::new(Queue::new()) };
         let this = rehearser.clone();
         shoal_spawn::spawn(async move {
-            let _turn = this.turn.lock().await;
+            let _turn = this.queue.turn(None).await;
             this.clean_up().await;
         });
         rehearser
@@ -65,12 +66,13 @@ impl Rehearser {
     pub(crate) async fn rehearse(&self, context: &Context) {
         let Some(order) = context.order.borrow().rehearsal.clone() else { return };
         let id = order.id;
+        let stack = context.volume().stack().map(str::to_owned);
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
         let this = self.clone();
         // A task of its own, so that it cleans up in any case.
         let work = shoal_spawn::spawn(async move {
-            let _turn = cancel.run_until_cancelled(this.turn.lock()).await?;
+            let _turn = cancel.run_until_cancelled(this.queue.turn(stack)).await?;
             this.clean_up().await;
             let outcome = this.attempt(&order, &cancel).await;
             this.clean_up().await;
