@@ -9,6 +9,7 @@ use shoal_model::error::chain;
 use shoal_model::query::NodeQuery;
 use shoal_model::rpc::{Method, RpcError};
 use shoal_model::{Node, NodeId};
+use shoal_spawn::AbortOnDropHandle;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,11 +143,11 @@ impl Nodes {
         &self,
         node_id: NodeId,
         query: &Q,
-    ) -> Result<(&dyn Connector, Location), RpcError> {
+    ) -> Result<(Arc<dyn Connector>, Location), RpcError> {
         let others = self.others.as_ref();
         let others = others.ok_or_else(|| unavailable("this node is not a manager"))?;
         let connector = if Q::IS_LONG { &others.long_calls } else { &others.calls };
-        Ok((&**connector, others.directory.locate(node_id, query.asks_down_node())?))
+        Ok((Arc::clone(connector), others.directory.locate(node_id, query.asks_down_node())?))
     }
 
     async fn ask_other<Q: NodeQuery>(
@@ -158,7 +159,7 @@ impl Nodes {
         let deadline = Some(query.deadline());
         let mut failure = no_address();
         for addr in addrs {
-            failure = match within(deadline, connect(connector, addr, expect, Q::METHOD)).await {
+            failure = match within(deadline, connect(&*connector, addr, expect, Q::METHOD)).await {
                 Ok(stream) => match within(deadline, exchange(stream, query)).await {
                     Err(err) if Q::IS_REPEATABLE => err,
                     outcome => return outcome,
@@ -179,7 +180,10 @@ impl Nodes {
         let mut stream = match self.other(node) {
             Some(node_id) => {
                 let (connector, location) = self.locate(node_id, &query)?;
-                connect_anywhere(connector, location, Q::METHOD).await?
+                // All calls to a node wait for one dial, so that must go on while this caller is
+                // not polled, as happens when its client stops reading.
+                let dial = shoal_spawn::spawn(connect_anywhere(connector, location, Q::METHOD));
+                AbortOnDropHandle::new(dial).await.map_err(|_| hung_up())??
             }
             None => self.connect_own(Q::METHOD),
         };
@@ -197,13 +201,13 @@ impl Nodes {
 }
 
 async fn connect_anywhere(
-    connector: &dyn Connector,
+    connector: Arc<dyn Connector>,
     location: Location,
     method: Method,
 ) -> Result<RpcStream, RpcError> {
     let mut failure = no_address();
     for addr in location.addrs {
-        match connect(connector, addr, location.expect, method).await {
+        match connect(&*connector, addr, location.expect, method).await {
             Ok(stream) => return Ok(stream),
             Err(err) => failure = err,
         }

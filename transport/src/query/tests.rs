@@ -5,6 +5,7 @@ use super::{Directory, Location, Nodes, OtherNodes, OwnNode, answer};
 use crate::rpc::{Connector, Expect, TransportError};
 use crate::stream::{RpcStream, StreamError};
 use async_trait::async_trait;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_model::NodeId;
 use shoal_model::query::NodeQuery;
@@ -59,8 +60,8 @@ async fn serve(port: u16, stream: RpcStream) -> Result<(), StreamError> {
     answer::<Which<true>>(stream, work).await
 }
 
-/// The other node has these ports. This node is slow.
-struct Script(Vec<u16>);
+/// The other node has these ports. This node is slow. The lock is held during a dial.
+struct Script(Vec<u16>, tokio::sync::Mutex<()>);
 
 impl Directory for Script {
     fn locate(&self, _: NodeId, _: bool) -> Result<Location, RpcError> {
@@ -83,6 +84,8 @@ impl Connector for Script {
         _: Expect,
         _: Method,
     ) -> Result<RpcStream, TransportError> {
+        let _dialling = self.1.lock().await;
+        tokio::task::yield_now().await;
         if addr.port() == UNREACHABLE {
             return Err(TransportError::TimedOut { addr, limit: Duration::ZERO });
         }
@@ -93,7 +96,7 @@ impl Connector for Script {
 }
 
 fn nodes(ports: &[u16]) -> Nodes {
-    let script = Arc::new(Script(ports.to_vec()));
+    let script = Arc::new(Script(ports.to_vec(), tokio::sync::Mutex::default()));
     let others =
         OtherNodes { directory: script.clone(), calls: script.clone(), long_calls: script.clone() };
     Nodes { own_id: Some(OWN), own: script, others: Some(others), share: None }
@@ -126,4 +129,12 @@ async fn this_node_answers_without_a_manager_and_without_a_deadline() {
 async fn a_nodes_error_is_final_and_bounded_and_can_not_drive_a_terminal() {
     let err = nodes(&[HOSTILE, HONEST]).ask(OTHER, &Which::<true>).await.unwrap_err();
     assert!(err.message.len() <= 1_024 && !err.message.contains('\x1b'));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_pauses_during_its_dial_holds_up_no_other() {
+    let nodes = nodes(&[HONEST]);
+    let mut paused = Box::pin(nodes.open(OTHER, Which::<true>));
+    assert!(paused.as_mut().now_or_never().is_none());
+    assert_eq!(nodes.ask(OTHER, &Which::<true>).await, Ok(HONEST));
 }
