@@ -293,6 +293,27 @@ impl Endpoint {
         Ok(endpoint)
     }
 
+    /// A caller of bulk ports on the same socket, with connections of its own. All calls that such
+    /// a port takes fit into its window together, so logs that nobody reads hold up no other
+    /// answer.
+    pub fn for_questions(&self) -> Self {
+        let mut options = self.0.options.clone();
+        // A part stays free, because QUIC announces new room only in large steps.
+        let shared_bytes = options.manager.window_bytes / 4 * 3;
+        options.stream_window_bytes = shared_bytes / EndpointOptions::bulk().manager.streams_max;
+        Self(Opaque::new(Inner {
+            quic: self.0.quic.clone(),
+            local_addr: self.0.local_addr,
+            identity: self.0.identity.clone(),
+            options,
+            slowdown: self.0.slowdown.clone(),
+            client: Mutex::new(None),
+            pool: Pool::default(),
+            tracker: self.0.tracker.clone(),
+            cancel: self.0.cancel.clone(),
+        }))
+    }
+
     /// Presents each new identity, and each new slowdown, to the peers that connect from then on.
     fn follow_identity(&self, mut presented: Option<Identity>) {
         let mut changes = self.0.identity.subscribe();

@@ -206,6 +206,11 @@ pub trait Ports: Send + Sync + 'static {
     /// Makes all other calls.
     fn calls(&self) -> Arc<dyn AnonymousConnector>;
 
+    /// Makes the connections on which a manager asks other nodes.
+    fn questions(&self) -> Arc<dyn Connector> {
+        self.calls()
+    }
+
     /// Makes calls that last, and that outlive a few seconds of silence.
     fn long_calls(&self) -> Arc<dyn Connector> {
         self.calls()

@@ -1,9 +1,9 @@
 //! Many calls, and large frames. The times are only printed.
 
-use crate::fixture::{DEADLINE, Manager, client};
+use crate::fixture::{DEADLINE, Manager, ask, client, loopback};
 use shoal_model::NodeRole;
 use shoal_model::rpc::Method;
-use shoal_transport::{Connector, Expect, call};
+use shoal_transport::{Connector, Endpoint, EndpointOptions, Expect, IdentityHandle, call};
 use std::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,4 +43,18 @@ async fn a_large_frame_arrives_whole() {
     stream.send(&large).await.unwrap();
     assert_eq!(stream.recv::<String>().await.unwrap().unwrap(), large);
     println!("12 MiB there and back in {:?}", started.elapsed());
+}
+
+#[tokio::test]
+async fn an_unread_answer_holds_up_no_other_question() {
+    let manager = Manager::start();
+    let identity = IdentityHandle::new(Some(manager.cluster.identity(20, NodeRole::Manager)));
+    let mut options = EndpointOptions::outgoing();
+    options.manager.window_bytes = 64 << 10;
+    let caller = Endpoint::bind(loopback(), identity, options).unwrap().for_questions();
+    let mut unread = caller.open(manager.addr, Expect::AnyManager, Method::Session).await.unwrap();
+    unread.send(&"x".repeat(100_000)).await.unwrap();
+    for _ in 0..100 {
+        ask(&caller, manager.addr, Method::Control).await.unwrap();
+    }
 }

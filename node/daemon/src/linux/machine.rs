@@ -108,7 +108,7 @@ impl Machine for LinuxMachine {
         let engine = self.engine.clone();
         Some(Host {
             own_node: Arc::new(self.this_node.clone()),
-            calls: ports.calls(),
+            calls: ports.questions(),
             long_calls: ports.long_calls(),
             mesh: Box::new(move |node_id| engine.overlay()?.mesh_address(node_id)),
             registries: Arc::new(EngineRegistries {

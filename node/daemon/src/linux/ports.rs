@@ -127,6 +127,10 @@ impl Ports for QuicPorts {
         Arc::new(self.calls.clone())
     }
 
+    fn questions(&self) -> Arc<dyn Connector> {
+        Arc::new(self.calls.for_questions())
+    }
+
     fn long_calls(&self) -> Arc<dyn Connector> {
         Arc::new(self.bulk.clone())
     }
