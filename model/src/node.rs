@@ -106,6 +106,10 @@ pub struct NodeDescription {
     /// Tells the machine from its clones. `None` below feature level 10.
     #[serde(default, with = "crate::codec::Added::<10, 260>")]
     pub boot: Option<BootId>,
+    /// When the only manager last took a new address without anybody's word. It may be a clone
+    /// that can't reach its original.
+    #[serde(default, with = "crate::codec::Added::<10, 740>")]
+    pub moved_at: Option<Timestamp>,
     /// IPv6 is the machine's only way out, so its tasks need an address of that family.
     #[serde(default, with = "crate::codec::Added::<10, 480>")]
     pub is_ipv6_only: bool,

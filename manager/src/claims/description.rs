@@ -63,12 +63,14 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         corrections: _,
         volumes,
         boot,
+        moved_at,
         is_ipv6_only,
         unfinished_moves,
         disk_fillers,
     } = reported;
     let mut notes = Corrections::default();
     let is_usable = |addr: &SocketAddr| is_of_machine(state, addr.ip());
+    let named_fillers = disk_fillers.into_iter().take(DiskFiller::NAMED_MAX);
     let mut description = NodeDescription {
         hostname: notes.fix("host name", &hostname, |it| plain_hostname(it)),
         os: notes.fix("operating system", &os, |it| printable_bytes(it, WORD_BYTES_MAX)),
@@ -102,10 +104,9 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         corrections: Vec::new(),
         volumes: notes.fix("volume plugins", &volumes, volume_support),
         boot,
+        moved_at,
         is_ipv6_only,
-        disk_fillers: Vec::from_iter(
-            disk_fillers.into_iter().take(DiskFiller::NAMED_MAX).map(bounded_filler),
-        ),
+        disk_fillers: named_fillers.map(bounded_filler).collect(),
         unfinished_moves: notes.fix("moves from Docker", &unfinished_moves, |all| {
             all.iter().filter(|name| is_project_name(name)).take(MOVES_MAX).cloned().collect()
         }),

@@ -86,7 +86,7 @@ pub struct ShortId(u32);
 pub enum Caveat {
     /// The cluster was restored at this time, and had not been told that it is the real one.
     Restored(Timestamp),
-    /// The repository had snapshots that the cluster did not remember.
+    /// The repository had snapshots that the cluster did not remember, or [`Hold::Moved`] applied.
     Disputed,
 }
 
@@ -97,6 +97,8 @@ pub enum Hold {
     Restored(Timestamp),
     /// The node that has the data exists twice.
     Cloned,
+    /// That node has lately taken a new address by itself, as a clone would.
+    Moved,
 }
 
 /// Who has made a snapshot with the id of a ledger's volume or cluster.

@@ -218,6 +218,9 @@ pub struct Backups {
     /// The last backup of a volume that an admin has asked for.
     #[serde(default, with = "Added::<10, 341>")]
     pub asked_by_admin: Option<AdminsBackup>,
+    /// The [`crate::NodeDescription::moved_at`] after which an admin has accepted the repository.
+    #[serde(default, with = "Added::<10, 742>")]
+    pub accepted_move: Option<Timestamp>,
 }
 
 /// A backup that an admin has asked for. Unlike a deployer's, it may push an older one out.

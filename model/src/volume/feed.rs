@@ -18,7 +18,7 @@ use crate::storage::ledger::Hold;
 use crate::storage::policy::Repository;
 use crate::storage::rehearsal::RehearsalOutcome;
 use crate::storage::status::{Layout, MadeBackup, Serial, Shortage};
-use crate::{NodeId, OperationId, Task, Version, VolumeId};
+use crate::{NodeId, OperationId, Task, Timestamp, Version, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -61,6 +61,9 @@ pub struct VolumeOrder {
     /// Only for the holder while a backup or a check is wanted.
     #[serde(default, with = "Added::<10, 314>")]
     pub backup_hold: Option<Hold>,
+    /// The node's own [`crate::NodeDescription::moved_at`].
+    #[serde(default, with = "Added::<10, 741>")]
+    pub moved_at: Option<Timestamp>,
 }
 
 /// Another volume of the group of one that is being backed up.

@@ -17,7 +17,7 @@ use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::{Cluster, NodeId, OperationId, level};
 use shoal_rules::IdSource as _;
-use shoal_rules::volumes::hold::hold;
+use shoal_rules::volumes::hold::{hold, moved_at};
 use shoal_store::State;
 use shoal_volumes::VolumeError;
 use shoal_volumes::cluster_backup::{self, Contents, Found, Order, SealedState};
@@ -291,7 +291,13 @@ async fn check(state: &State, node_id: NodeId) -> Result<CheckVerdict, BackupErr
 fn order(state: &State, node_id: NodeId) -> Result<Order<'_>, BackupError> {
     let cluster = state.cluster().ok_or(BackupError::NoCluster)?;
     let policy = cluster.backup_policy.as_ref().ok_or(BackupError::TurnedOff)?;
-    Ok(Order { cluster, policy, hold: hold(state, None), node_id })
+    Ok(Order {
+        cluster,
+        policy,
+        hold: hold(state, None),
+        node_id,
+        moved_at: moved_at(state, node_id),
+    })
 }
 
 fn wanted(state: &State) -> Option<OperationId> {

@@ -148,7 +148,7 @@ fn open_own<'a>(context: &Context, order: &'a VolumeOrder) -> Result<(&'a Backup
     let turned_off = || VolumeError::Failed("the backups were turned off".to_owned());
     let policy = order.volume.policy.backup.as_ref().ok_or_else(turned_off)?;
     let restic = open(&policy.repository, order.backup_credentials.clone())?;
-    Ok((policy, restic.on_node(context.node_id, context.engine.node_group())))
+    Ok((policy, restic.on_node(context.node_id, order.moved_at, context.engine.node_group())))
 }
 
 /// Gives up as soon as the volume's tasks need the room that `capture` takes.

@@ -66,6 +66,8 @@ pub struct Order<'a> {
     pub hold: Option<Hold>,
     /// The leader, which does the work.
     pub node_id: NodeId,
+    /// Its [`shoal_model::NodeDescription::moved_at`].
+    pub moved_at: Option<Timestamp>,
 }
 
 impl<'a> Order<'a> {
@@ -94,8 +96,11 @@ pub fn write<'a>(
 ) -> BoxFuture<'a, Result<MadeBackup>> {
     Box::pin(async move {
         let Order { cluster, policy, node_id, .. } = order;
-        let restic = Restic::new(&policy.repository.location, credentials)?
-            .on_node(node_id, engine.node_group());
+        let restic = Restic::new(&policy.repository.location, credentials)?.on_node(
+            node_id,
+            order.moved_at,
+            engine.node_group(),
+        );
         restic.keep_out_of(&engine.options().data_root).await?;
         let is_there = restic.exists().await?;
         // Any manager may have been the leader at the last backup.

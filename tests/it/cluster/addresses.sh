@@ -22,9 +22,20 @@ as_hardware() {
 
 one_manager() {
     site_on manager1
+    echo RESTIC_PASSWORD=word | shoal secret create backup -
+    soon is true volume rows '{{.Materialized}}'
+    shoal volume backup rows --to "$PWD/repository" --keep-last 1 --keep-all-for 0
     boot_at manager1 10.99.0.11
     soon manages_at manager1 10.99.0.11
     serves manager1
+
+    # A clone that is cut off from its original would have come as far, and shares the repository.
+    has 'may be a clone' shoal volume backup rows
+    is 2 lines ls repository/snapshots
+    has disputed=new-address env RESTIC_PASSWORD=word restic --no-cache --no-lock -r repository snapshots
+    shoal volume backup rows --accept
+    is 1 lines ls repository/snapshots
+    shoal volume backup rows --off
 
     # On other hardware it may be a clone, from which a firewall hides the original.
     host stop manager1; as_hardware manager1 first

@@ -1,7 +1,7 @@
 //! What a node is told about volumes. Credentials go only to the node that needs them, and only for
 //! that long.
 
-use super::hold::hold;
+use super::hold::{hold, moved_at};
 use super::{commands, rehearsal, standby_images};
 use shoal_model::volume::feed::{GroupMember, Peer, VolumeOrder, VolumeOrders};
 use shoal_model::volume::place::{RepositoryLocation, is_same_place};
@@ -60,6 +60,7 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
     }
     VolumeOrder {
         backup_hold,
+        moved_at: moved_at(state, node_id),
         rehearsal: rehearsal::order(state, volume, node_id).map(Box::new),
         volume: sent,
         registry_auths: standby_images::registry_auths(state, volume, node_id),

@@ -240,8 +240,12 @@ pub(super) async fn settle_address(
             relocation::move_to(node, &mut record, ip);
             let is_alone = node.state.manager().is_some_and(|it| it.managers().len() == 1);
             record.former.iter_mut().for_each(|former| former.is_presumed_off = is_alone);
+            record.moved_at = is_alone.then(|| node.machine.wall_clock().now());
         }
-        MachineVerdict::Placed(ip) => relocation::move_to(node, &mut record, ip),
+        MachineVerdict::Placed(ip) => {
+            relocation::move_to(node, &mut record, ip);
+            record.moved_at = None;
+        }
         MachineVerdict::Settled => record.former = None,
         MachineVerdict::Refused | MachineVerdict::Chosen(_) => return,
     }
@@ -311,6 +315,7 @@ pub(super) async fn let_in(
         relocation::move_to(node, &mut record, addr);
     }
     record.mark = None;
+    record.moved_at = None;
     record.save(&node.options.data_root)?;
     tracing::warn!(advertise = %record.advertise, "this machine is the node now");
     member::stop(node).await;

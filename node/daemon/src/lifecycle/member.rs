@@ -216,6 +216,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         corrections: Vec::new(),
         unfinished_moves: Vec::new(),
         boot: Some(node.options.boot),
+        moved_at: record.moved_at,
         volumes: VolumeSupport {
             btrfs: node.machine.btrfs_support(),
             plugins: Vec::new(),

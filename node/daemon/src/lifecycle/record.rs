@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use shoal_agent::FileDisk;
 use shoal_atomic_file::{Durability, state};
+use shoal_model::Timestamp;
 use shoal_model::id::BootId;
 use shoal_model::session::ManagerPeer;
 use std::fs;
@@ -66,6 +67,9 @@ pub(crate) struct NodeRecord {
     /// Set for a while after the node has lost its address, and taken another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) former: Option<FormerAddress>,
+    /// See [`shoal_model::NodeDescription::moved_at`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) moved_at: Option<Timestamp>,
 }
 
 /// The address that a node has advertised before.
@@ -95,6 +99,7 @@ impl NodeRecord {
             mark: None,
             hardware_id: None,
             former: None,
+            moved_at: None,
         }
     }
 

@@ -173,13 +173,19 @@ impl Restic {
     }
 
     /// Signs the locks. restic takes a lock for stale if it has this host's name and its process is
-    /// gone, so two machines of one name would break each other's.
+    /// gone, so two machines of one name would break each other's. A clone has the id of its
+    /// original, and differs from it in `moved_at`.
     ///
-    /// Long calls become chores of
-    /// `node`.
-    pub(crate) fn on_node(mut self, node_id: NodeId, node: &NodeGroup) -> Self {
+    /// Long calls become chores of `node`.
+    pub(crate) fn on_node(
+        mut self,
+        node_id: NodeId,
+        moved_at: Option<Timestamp>,
+        node: &NodeGroup,
+    ) -> Self {
         self.jail.node = Some(node.clone());
-        self.jail.hostname = format!("shoal-{node_id}");
+        let suffix = moved_at.map(|at| format!("-{}", at.seconds())).unwrap_or_default();
+        self.jail.hostname = format!("shoal-{node_id}{suffix}");
         self
     }
 

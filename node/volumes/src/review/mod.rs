@@ -24,9 +24,10 @@ use std::time::{Duration, Instant, SystemTime};
 /// The key of the tag with the id of the backup, which the volumes of a group share.
 pub(crate) const BACKUP: &str = "backup";
 /// The keys of the tags for a [`Caveat`]. Their values are the time of the restore, and the newest
-/// unknown snapshot.
+/// unknown snapshot or [`NEW_ADDRESS`].
 const RESTORED: &str = "restored";
 const DISPUTED: &str = "disputed";
+const NEW_ADDRESS: &str = "new-address";
 
 /// After the clock was set by more than [`CLOCK_ERROR_MAX`], no backup is removed for this long.
 const PAUSE_AFTER_JUMP: Duration = Duration::from_secs(24 * 3600);
@@ -73,6 +74,11 @@ pub(crate) enum Obstacle {
     Restored,
     #[error("a node with this data has a clone: see `shoal status`")]
     Cloned,
+    #[error(
+        "this server has a new address and may be a clone; that doubt ends by itself, or with \
+         `--accept`"
+    )]
+    Moved,
     #[error("the repository has {0} that this cluster does not remember: see `shoal status`")]
     Unknown(Sighting),
     #[error("the volume was put back to a time before {0}: see `shoal status`")]
@@ -194,7 +200,10 @@ impl Review {
         if let Some(Hold::Restored(at)) = self.hold {
             return Some(format!("{RESTORED}={}", at.rfc3339()));
         }
-        Some(format!("{DISPUTED}={}", self.inventory()?.unremembered()?.newest))
+        match self.inventory().and_then(|found| found.unremembered()) {
+            Some(found) => Some(format!("{DISPUTED}={}", found.newest)),
+            None => (self.hold == Some(Hold::Moved)).then(|| format!("{DISPUTED}={NEW_ADDRESS}")),
+        }
     }
 
     /// Adds the snapshot that was just made, and gives its report the new inventory.
@@ -215,6 +224,7 @@ impl Review {
         let held = self.hold.map(|hold| match hold {
             Hold::Restored(_) => Obstacle::Restored,
             Hold::Cloned => Obstacle::Cloned,
+            Hold::Moved => found.unknown.map_or(Obstacle::Moved, Obstacle::Unknown),
         });
         let has_jumped = !self.keep.keeps_all() && is_clock_in_doubt();
         held.or(found.unknown.map(Obstacle::Unknown))
