@@ -74,6 +74,8 @@ pub struct Context {
     /// Held from the check of a deployer's share until its write is applied. Otherwise requests
     /// that arrive together could each take the same room.
     pub share_turn: Arc<Mutex<()>>,
+    /// Held from the check for a second writer until the write is applied.
+    pub writer_turn: Arc<Mutex<()>>,
     /// Set in the copy that executes a user's request. Its proposals carry this author.
     pub author: Option<Arc<Author>>,
     /// Set in the copy that executes the request of somebody who is no admin. Each of its proposals
@@ -111,6 +113,7 @@ impl Context {
             budgets: Budgets::default(),
             turns: Arc::default(),
             share_turn: Arc::default(),
+            writer_turn: Arc::default(),
             author: None,
             gate: None,
             cancel: CancellationToken::new(),
@@ -178,6 +181,20 @@ impl Context {
             outcome = attempt(&*self.fresh_view().await?).await?;
         }
         Ok(outcome?)
+    }
+
+    /// As [`Self::propose_decided`], for a request that gives specs to services. Those that may add
+    /// a writer of data take turns, and each decides from the newest view. They write different
+    /// objects, so the store would find no conflict between them.
+    pub(crate) async fn propose_specs<T: Send>(
+        &self,
+        state: &State,
+        may_add_writer: bool,
+        decide: impl Fn(&State) -> Result<(Vec<StoreAction>, T), Failure> + Send + Sync,
+    ) -> Result<T, Failure> {
+        let _turn = if may_add_writer { Some(self.writer_turn.lock().await) } else { None };
+        let newest = may_add_writer.then(|| self.store.view());
+        self.propose_decided(newest.as_deref().unwrap_or(state), decide).await
     }
 
     /// Commits the row of actions in as many entries as it needs, in order.

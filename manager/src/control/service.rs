@@ -9,7 +9,7 @@ use shoal_model::control::request::{
 use shoal_model::{Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
 use shoal_rules::Failure;
 use shoal_rules::crashes::Crashes;
-use shoal_rules::requests::service::{change, check_data, warnings};
+use shoal_rules::requests::service::{change, check_data, is_writer, warnings};
 use shoal_rules::service::{creation, live_service, removal};
 use shoal_rules::task::serves;
 use shoal_store::State;
@@ -47,7 +47,7 @@ impl Handler for CreateService {
         let Self { id, spec, is_strict } = self;
         let Call { context, state, .. } = call;
         context
-            .propose_decided(state, |state| {
+            .propose_specs(state, is_writer(&spec), |state| {
                 let actions = creation(state, id, &spec, context.clock.now())?;
                 check_data(state, &actions, is_strict)?;
                 Ok((actions, id))
@@ -63,7 +63,7 @@ impl Handler for UpdateService {
         let is_current =
             |stored| context.store.same_spec(ObjectKey::Service(self.id), self.version, stored);
         context
-            .propose_decided(state, |state| {
+            .propose_specs(state, self.rollback || is_writer(&self.spec), |state| {
                 Ok((change(state, &self, repeated, &is_current, context.clock.now())?, ()))
             })
             .await

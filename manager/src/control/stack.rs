@@ -28,11 +28,12 @@ use shoal_rules::host_paths::admission::{self, PathPlan};
 use shoal_rules::judge::canary_health;
 use shoal_rules::path_reports::PathAnswers;
 use shoal_rules::project_copies::review::Review;
+use shoal_rules::requests::service::is_writer;
 use shoal_rules::requests::stack::{
     abort, all_items, check_name, committed, creations, earlier, find, last_good, numbered,
     promotion, removal, seal, staging,
 };
-use shoal_rules::requests::stack_commit::{build_log, next_stack, trial};
+use shoal_rules::requests::stack_commit::{build_log, check_writers, next_stack, trial};
 use shoal_rules::variables::{keeping, taking};
 use shoal_rules::{Effect, Failure, access, old_images, preview, progress, service};
 use shoal_store::State;
@@ -278,7 +279,7 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     let outcome = plan::compute_aside(move || {
         try_version(&context, &state, &tried, &answers, &plan::time_limit(&cancel))
     });
-    let (mut deployed, mut paths, mut volumes) = outcome.await?;
+    let (mut deployed, mut paths, mut volumes, released) = outcome.await?;
     if volumes.halt.is_some() {
         return Ok(Deployed { halt: volumes.halt, ..Deployed::default() });
     }
@@ -297,6 +298,8 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     let decide = |state: &State| {
         let steps = admitted(call.context, state, &request)?;
         let stack = next_stack(state, &steps, &request, call.context.author.clone())?;
+        // Another request may have added a writer since the trial.
+        check_writers(state, &released, &stack.deployment)?;
         let number = stack.current.number;
         let write =
             if request.follows.is_some() { StoreAction::Update } else { StoreAction::Create };
@@ -308,18 +311,21 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
         actions.push(write(Object::Stack(Box::new(stack))));
         Ok((actions, number))
     };
-    Ok(Deployed { number: call.context.propose_decided(call.state, decide).await?, ..deployed })
+    let has_writer = items.iter().filter_map(|item| item.service()).any(|it| is_writer(&it.spec));
+    let number = call.context.propose_specs(call.state, has_writer, decide).await?;
+    Ok(Deployed { number, ..deployed })
 }
 
 /// Deploys the version on a copy of the store. `answers` say which paths the nodes have. In Swarm's
 /// dialect the forecast refuses nothing, because there a service may wait for a node to come.
+/// The state that is returned has all specs of the version.
 fn try_version(
     context: &Context,
     state: &State,
     request: &DeployStack,
     answers: &PathAnswers,
     goes_on: &dyn Fn() -> bool,
-) -> Result<(Deployed, PathPlan, VolumePlan), Failure> {
+) -> Result<(Deployed, PathPlan, VolumePlan, State), Failure> {
     let steps = steps(context, state, request)?;
     let stack = next_stack(state, &steps, request, None)?;
     taking::write(state, request, &steps.items, steps.ids)?;
@@ -327,6 +333,7 @@ fn try_version(
     let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
     copy.apply(new_volumes::removals(state, &steps)).map_err(plan::refusal)?;
     let mut deployed = trial(&mut copy, &steps, stack)?;
+    let released = copy.state.clone();
     context.check_footprint(state, &copy.state)?;
     deployed.warnings.extend(sparing::warnings(&copy.state, &steps, request));
     if !is_compose {
@@ -347,7 +354,7 @@ fn try_version(
         deployed.plans = plans.ok().filter(|_| is_compose).unwrap_or_default();
     }
     let volumes = has_new_volumes.then(|| VolumePlan::new(state, &copy.state, &steps, request));
-    Ok((deployed, paths, volumes.transpose()?.unwrap_or_default()))
+    Ok((deployed, paths, volumes.transpose()?.unwrap_or_default(), released))
 }
 
 /// As [`steps`], if the user may deploy all that the version has in this state.

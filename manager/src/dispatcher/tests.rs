@@ -180,6 +180,7 @@ impl Fixture {
             providers: crate::dns_providers::Providers::default(),
             budgets: crate::claims::Budgets::default(),
             turns: Arc::default(),
+            writer_turn: Arc::default(),
             share_turn: Arc::default(),
             cancel: CancellationToken::new(),
         });

@@ -7,7 +7,7 @@ use crate::volumes::{mount_changes, review};
 use crate::{Failure, detours, guards, labels, together, validate};
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{ReviewService, UpdateService};
-use shoal_model::{Timestamp, Version};
+use shoal_model::{ServiceSpec, Timestamp, Version};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -90,6 +90,11 @@ pub fn check_data(state: &State, actions: &[StoreAction], is_strict: bool) -> Re
         let stored = state.service_by_name(&spec.name);
         stored.map_or(Ok(()), |stored| together::check_service(state, stored, spec))
     })
+}
+
+/// Whether the rule on second writers concerns the spec.
+pub fn is_writer(spec: &ServiceSpec) -> bool {
+    spec.task.written_volumes().chain(spec.task.written_paths()).next().is_some()
 }
 
 /// What the user should know before the spec is written.

@@ -339,8 +339,12 @@ fn is_spared(deployment: &Deployment, name: &str) -> bool {
     deployment.members.iter().any(|member| member.name == name && member.stage == Stage::Converged)
 }
 
-/// Refuses a version that adds a second writer. Its trial has turned `before` into `after`.
-fn check_writers(before: &State, after: &State, deployment: &Deployment) -> Result<(), Failure> {
+/// Refuses a version that adds a second writer to `before`. Its trial has ended with `after`.
+pub fn check_writers(
+    before: &State,
+    after: &State,
+    deployment: &Deployment,
+) -> Result<(), Failure> {
     let services = deployment.members.iter().filter_map(|it| after.service_by_name(&it.name));
     let specs = services.map(|service| &service.spec).collect();
     SpecChange { state: before, specs, pruned: &deployment.obsolete }.check(true)

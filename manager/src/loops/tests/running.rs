@@ -193,6 +193,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         providers: crate::dns_providers::Providers::default(),
         budgets: crate::claims::Budgets::default(),
         turns: Arc::default(),
+        writer_turn: Arc::default(),
         cancel: cancel.clone(),
     }
 }

@@ -364,3 +364,20 @@ pub(super) async fn run_deployer(world: &World) {
         world.consensus.propose(actions).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn of_two_deployments_at_once_only_one_becomes_the_writer_of_a_volume() {
+    let world = with_stacks(&[SHOP, BANK]).await;
+    let [shop, bank] = [SHOP, BANK].map(|stack| {
+        let mut spec = stack.spec("db");
+        let mounting = shoal_model::testing::mounting("db", &[("orders", "/data")]);
+        spec.task.container.mounts = mounting.task.container.mounts;
+        stack.deployment(stack.bits + 7, vec![item(spec)])
+    });
+    let (shop, bank) = tokio::join!(world.ask(shop), world.ask(bank));
+    let refusals = Vec::from_iter(shop.err().into_iter().chain(bank.err()));
+    assert!(
+        matches!(&refusals[..], [one] if one.message.contains("second writer")),
+        "{refusals:?}"
+    );
+}
