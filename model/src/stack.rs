@@ -169,6 +169,10 @@ pub struct Deployment {
     /// that those are public.
     #[serde(default, with = "Added::<9, 802>")]
     pub image_allowances: Vec<String>,
+    /// When the last deployment with [`DeployOptions::ignore_existing_data`] was followed by
+    /// another. The stack's volumes from before have begun empty by the user's choice.
+    #[serde(default, with = "Added::<10, 743>")]
+    pub ignored_data_until: Option<Timestamp>,
 }
 
 /// The return of a deployment's services to the versions that they had before it.

@@ -198,6 +198,9 @@ fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deploy
     };
     if let Some(before) = state.stack_by_name(steps.name) {
         reversal::inherit(state, before, &mut deployment);
+        let Deployment { options, ignored_data_until, .. } = &before.deployment;
+        deployment.ignored_data_until =
+            options.ignore_existing_data.then_some(steps.now).or(*ignored_data_until);
     }
     deployment
 }

@@ -87,10 +87,14 @@ pub fn settled_at(state: &State, volume: &Volume, listening: Listening) -> Optio
 /// Whether older backups of the volume's name, which its first backup finds, are news to the user.
 pub fn has_begun_empty_unasked(state: &State, volume: &Volume) -> bool {
     let stack = volume.stack().and_then(|name| state.stack_by_name(name));
+    let was_chosen = stack.is_some_and(|stack| {
+        stack.deployment.options.ignore_existing_data
+            || stack.deployment.ignored_data_until >= Some(volume.meta.created_at)
+    });
     is_declared(state, volume)
         && volume.status.history_first_epoch == 0
         && volume.status.history.known.is_empty()
-        && stack.is_none_or(|stack| !stack.deployment.options.ignore_existing_data)
+        && !was_chosen
         && state.volumes().all(|other| other.id == volume.id || other.name != volume.name)
 }
 

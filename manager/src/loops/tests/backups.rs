@@ -1,14 +1,18 @@
 //! When backups and checks are wanted.
 
 use super::scripts::step;
+use super::stacks::{PRUNE, deploy, service};
 use super::volume_steps::{backup_policy, find};
 use super::world::World;
-use shoal_model::Cluster;
 use shoal_model::command::{Object, StoreAction};
+use shoal_model::spec::MountKind;
+use shoal_model::stack::{Content, DeployOptions};
 use shoal_model::volume::VolumePolicy;
 use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::Backups;
+use shoal_model::{Cluster, testing};
 use shoal_rules::volumes::changes::fail_backup;
+use shoal_rules::volumes::first_backup::has_begun_empty_unasked;
 use std::time::Duration;
 
 fn world(script: &str) -> World {
@@ -137,4 +141,25 @@ fn a_failed_backup_of_the_cluster_is_tried_again_before_its_next_time() {
     change(&mut world, &|cluster| fail_backup(&mut cluster.backups, "away".to_owned(), now));
     assert!(!is_wanted_after(&mut world, 55));
     assert!(is_wanted_after(&mut world, 10));
+}
+
+#[test]
+fn the_choice_to_begin_empty_outlasts_the_next_deployments() {
+    for is_chosen in [true, false] {
+        let mut world = world("wait 1");
+        let mut item = service("db", "1", &[]);
+        let Content::Service(db) = &mut item.content else { unreachable!() };
+        let mounting = testing::mounting("db", &[("shop_data", "/data")]);
+        db.spec.task.container.mounts = mounting.task.container.mounts;
+        if let MountKind::Volume { labels, .. } = &mut db.spec.task.container.mounts[0].kind {
+            labels.clone_from(&db.spec.labels);
+        }
+        let policy = VolumePolicy { backup: Some(backup_policy("300")), ..VolumePolicy::default() };
+        db.spec.volumes.insert("shop_data".to_owned(), policy);
+        for ignore_existing_data in [is_chosen, false, false] {
+            deploy(&mut world, vec![item.clone()], DeployOptions { ignore_existing_data, ..PRUNE });
+            world.wait(Duration::from_secs(5));
+        }
+        assert_eq!(has_begun_empty_unasked(&world.state, &find(&world, "shop_data")), !is_chosen);
+    }
 }
