@@ -193,7 +193,7 @@ fn make_changes(
             let stored = service::live_service(state, id)?;
             match request.roll_back_to {
                 Some(number) => steer::roll_back_to(state, stored, number, call.repeated, now),
-                None => service::update(state, stored, service::previous_spec(stored)?, true, now),
+                None => requests::service::roll_back(state, stored, true, now),
             }
         })?;
     }

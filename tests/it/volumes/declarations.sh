@@ -68,6 +68,7 @@ END
     has 'shoal stack rollback --to 1 --include bank_db bank' shoal stack rollback bank
     has V=1 within bank_web env
     refused 'serve older data' shoal svc rollback bank_db
+    refused 'serve older data' shoal svc rollback --plan bank_db
     refused 'serve older data' shoal svc rollback --to 1 bank_db
     is 'rows-2 for-2' within bank_db sh -c 'ls /data; cat /tuning'
     refused 'has no service' shoal stack rollback --to 1 --include bd bank

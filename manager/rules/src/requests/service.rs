@@ -7,7 +7,7 @@ use crate::volumes::{mount_changes, review};
 use crate::{Failure, detours, guards, labels, together, validate};
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{ReviewService, UpdateService};
-use shoal_model::{ServiceSpec, Timestamp, Version};
+use shoal_model::{Service, ServiceSpec, Timestamp, Version};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -49,23 +49,31 @@ pub fn change(
     let actions = match (rollback, canary) {
         (false, None) => update(state, stored, wanted, false, now),
         (false, Some(percent)) => try_out(state, stored, wanted, percent, now),
-        (true, None) => {
-            let previous = previous_spec(stored)?;
-            // Docker's clients expect that a second rollback undoes the first.
-            if request.is_strict {
-                refuse_second_rollback(state, stored)?;
-            }
-            mount_changes::check_rollback(state, &previous)?;
-            update(state, stored, previous, true, now)
-        }
+        (true, None) => roll_back(state, stored, request.is_strict, now),
         (true, Some(_)) => Err(Failure::invalid("a rollback can't have a canary")),
     }?;
     check_data(state, &actions, request.is_strict)?;
     Ok(actions)
 }
 
+/// Returns the service to its previous spec. `is_strict` is as in [`UpdateService`].
+pub fn roll_back(
+    state: &State,
+    stored: &Service,
+    is_strict: bool,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    let previous = previous_spec(stored)?;
+    // Docker's clients expect that a second rollback undoes the first.
+    if is_strict {
+        refuse_second_rollback(state, stored)?;
+    }
+    mount_changes::check_rollback(state, &previous)?;
+    update(state, stored, previous, true, now)
+}
+
 /// After a rollback of the service or of its stack, the previous spec is the one that was left.
-fn refuse_second_rollback(state: &State, stored: &shoal_model::Service) -> Result<(), Failure> {
+fn refuse_second_rollback(state: &State, stored: &Service) -> Result<(), Failure> {
     let history = &stored.history;
     let stack = stored.stack().and_then(|name| state.stack_by_name(name));
     let mut versions = stack.into_iter().flat_map(|stack| stack.versions());
