@@ -240,6 +240,8 @@ kinds! {
     BackupsUnknown = "backups_unknown",
     /// A repository lacks backups that the cluster has made and not removed.
     BackupsMissing = "backups_missing",
+    /// A deployer has turned a volume's backups off, or has made them rarer.
+    BackupsReduced = "backups_reduced",
     /// The cluster was restored from a backup, and has not been told that it is the real one.
     ClusterRestored = "cluster_restored",
     /// A node has set aside a standby copy that the cluster did not know it had.

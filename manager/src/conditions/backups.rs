@@ -117,6 +117,24 @@ pub(super) fn not_backed_up(
     Some(finding.graded(Severity::Notice, true).after(GRACE))
 }
 
+/// Tells the admins that a volume gets fewer backups than they may think.
+pub(super) fn reduced(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<Finding> {
+    let at = volume.status.reduced_from.as_ref()?.ended_at?;
+    let argument = &volume_argument(inputs.state, volume);
+    let how = if volume.policy.backup.is_some() { "made rarer" } else { "turned off" };
+    let reason = sentence!(
+        "the backups of volume `{volume}` were {how} at {time}, by settings that a deployer has \
+         had a hand in; set them as they were, or agree as an admin with `shoal volume backup \
+         {argument} --accept`",
+        volume,
+        how,
+        time = Sentence::public(at.format("%F %R UTC")),
+        argument
+    );
+    let command = sentence!("shoal volume inspect --cluster {argument}", argument);
+    Some(about.warning(Kind::BackupsReduced, &reason, &command))
+}
+
 impl Protected<'_> {
     fn late(
         &self,

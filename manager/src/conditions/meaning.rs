@@ -131,6 +131,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::BackupsMissing, ..) => {
             "The live data is not affected, but something else deletes from the repository. No backup is removed meanwhile."
         }
+        (Kind::BackupsReduced, ..) => {
+            "The backups that exist stay, but newer data may get none. If nobody meant that, a deployer's login may have been stolen."
+        }
         (Kind::ClusterRestored, ..) => {
             "That is right for a drill. After a real loss, the repositories grow until you answer."
         }

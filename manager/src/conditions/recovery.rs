@@ -131,6 +131,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         | Kind::BackupTooSmall
         | Kind::BackupsUnknown
         | Kind::BackupsMissing
+        | Kind::BackupsReduced
         | Kind::ClusterRestored
         | Kind::BackupSplit
         | Kind::BackupPauseLong

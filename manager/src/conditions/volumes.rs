@@ -20,8 +20,11 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
         || !volume.status.shortages.is_empty()
         || stamps::warning(inputs.state, volume).is_some();
     let about = inputs.about(Subject::Volume(volume.id), &volume.name, volume.stack());
-    let mut findings =
-        vec![backups::not_backed_up(inputs, &about, volume), missing_data(inputs, &about, volume)];
+    let mut findings = vec![
+        backups::not_backed_up(inputs, &about, volume),
+        backups::reduced(inputs, &about, volume),
+        missing_data(inputs, &about, volume),
+    ];
     // A volume that no task has made yet has nothing to lose.
     if !has_news && (!has_policy || !volume.materialized) {
         return findings;

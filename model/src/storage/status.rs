@@ -95,6 +95,10 @@ pub struct VolumeStatus {
     /// are first.
     #[serde(default, with = "Added::<10, 340>")]
     pub earlier_terms: Vec<RetentionTerms>,
+    /// The terms that a deployer has replaced with rarer backups or none, until they are back or
+    /// an admin agrees.
+    #[serde(default, with = "Added::<10, 744>")]
+    pub reduced_from: Option<Box<RetentionTerms>>,
     /// For a volume with copies: the images of its tasks, which the standbys fetch in advance.
     #[serde(default, with = "Added::<10, 298>")]
     pub images: Vec<String>,

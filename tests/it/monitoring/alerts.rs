@@ -19,6 +19,7 @@ fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_story() {
         ConditionKind::NetworkStale,
         ConditionKind::RoutesUnreviewed,
         ConditionKind::MoveUnfinished,
+        ConditionKind::BackupsReduced,
         ConditionKind::CopyUnknown,
         ConditionKind::DiskFilled,
     ];

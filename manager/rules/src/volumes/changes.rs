@@ -153,6 +153,7 @@ pub fn set_policy(volume: &mut Volume, policy: VolumePolicy, is_by_deployer: boo
     volume.status.has_deployers_commands =
         super::commands::has_deployers(volume, &policy, is_by_deployer);
     super::terms::remember(volume, &policy, now);
+    super::terms::note_reduction(volume, &policy, is_by_deployer, now);
     let old = std::mem::replace(&mut volume.policy, policy);
     let new = &volume.policy;
     let status = &mut volume.status;

@@ -68,6 +68,7 @@ pub fn accept(
         let mut volume = Volume::clone(stored);
         accept_all(&mut volume.status.backups, now);
         volume.status.backups.accepted_move = last_move(state, Some(&volume));
+        volume.status.reduced_from = None;
         return Ok(vec![update(volume)]);
     }
     let mut cluster = Cluster::clone(state.cluster().ok_or_else(no_cluster)?);

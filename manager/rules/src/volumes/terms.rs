@@ -3,12 +3,19 @@
 //! The holder keeps each backup for as long as those would have. A deployment never ends that, not
 //! even an admin's: its file, or the version that it rolls back to, may be a deployer's work.
 
+use shoal_model::schedule::Schedule;
 use shoal_model::volume::policy::RetentionTerms;
 use shoal_model::volume::{Retention, VolumePolicy};
 use shoal_model::{Timestamp, Volume};
+use std::time::Duration;
 
 /// The most earlier settings that a volume remembers.
 const EARLIER_TERMS_MAX: usize = 32;
+
+/// A schedule is looked at so many times, this far apart. That meets each hour of the day and each
+/// day of the week, in several months.
+const SAMPLES: u32 = 72;
+const SAMPLE_STEP: Duration = Duration::from_secs(25 * 3600);
 
 /// Notes the volume's present terms, if they end with the `new` policy.
 pub(super) fn remember(volume: &mut Volume, new: &VolumePolicy, now: Timestamp) {
@@ -35,34 +42,98 @@ pub(crate) fn amend(stored: &Volume, changed: &mut Volume) {
     }
 }
 
+/// Notes that a deployer's `new` policy has rarer backups or none, or that this is over. An admin
+/// who changes another setting may not have noticed it.
+pub(super) fn note_reduction(
+    volume: &mut Volume,
+    new: &VolumePolicy,
+    is_by_deployer: bool,
+    now: Timestamp,
+) {
+    let (old, new) = (volume.policy.backup.as_ref(), new.backup.as_ref());
+    if old.map(|it| &it.schedule) == new.map(|it| &it.schedule) {
+        return;
+    }
+    let pause = |schedule: Option<&Schedule>| {
+        schedule.and_then(|schedule| longest_pause(schedule, now)).unwrap_or(Duration::MAX)
+    };
+    let ended = old.map(|old| RetentionTerms { ended_at: Some(now), ..RetentionTerms::of(old) });
+    let former = volume.status.reduced_from.take().or(ended.map(Box::new));
+    volume.status.reduced_from = former.filter(|former| {
+        is_by_deployer
+            && new.is_none_or(|new| pause(new.schedule.as_ref()) > pause(former.schedule.as_ref()))
+    });
+}
+
+/// About the longest time without a backup in the next months. `None`: the schedule ends.
+fn longest_pause(schedule: &Schedule, now: Timestamp) -> Option<Duration> {
+    (0..SAMPLES).try_fold(Duration::ZERO, |longest, index| {
+        let at = now.plus(SAMPLE_STEP * index);
+        let next = schedule.next_after(at)?;
+        Some(longest.max(next.since(at)).max(schedule.next_after(next)?.since(next)))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_model::schedule::Overlap;
     use shoal_model::volume::{BackupPolicy, Repository};
+    use shoal_model::zone::Zone;
     use shoal_model::{NodeId, VolumeId};
-    use std::time::Duration;
+
+    fn keeping(last: u32) -> BackupPolicy {
+        BackupPolicy {
+            repository: Repository { location: "/b".to_owned(), secret: "key".to_owned() },
+            schedule: None,
+            keep: Retention { last, ..Retention::default() },
+            pause_max: Duration::ZERO,
+            before: None,
+            after: None,
+            verify: None,
+            verify_every: None,
+            check_every: None,
+            size_bytes_min: None,
+        }
+    }
 
     /// Each change is a `--keep-last`, or turns the backups off. Returns the counts on record.
     fn remembered(changes: impl IntoIterator<Item = Option<u32>>) -> Vec<u32> {
         let mut volume = Volume::new(VolumeId::MIN, "data".to_owned(), NodeId::MIN);
         for last in changes {
-            let backup = last.map(|last| BackupPolicy {
-                repository: Repository { location: "/b".to_owned(), secret: "key".to_owned() },
-                schedule: None,
-                keep: Retention { last, ..Retention::default() },
-                pause_max: Duration::ZERO,
-                before: None,
-                after: None,
-                verify: None,
-                verify_every: None,
-                check_every: None,
-                size_bytes_min: None,
-            });
+            let backup = last.map(keeping);
             let policy = VolumePolicy { backup, ..VolumePolicy::default() };
             remember(&mut volume, &policy, Timestamp(1));
             volume.policy = policy;
         }
         volume.status.earlier_terms.iter().map(|terms| terms.keep.last).collect()
+    }
+
+    #[test]
+    fn only_a_deployers_step_to_rarer_backups_is_noted() {
+        for (changes, is_by_deployer, is_noted) in [
+            ("@daily,off", true, true),
+            ("@daily,off", false, false),
+            ("@daily,manual", true, true),
+            ("@daily,* * 1 1 *", true, true),
+            ("@daily,off,@weekly", true, true),
+            ("@daily,off,30 4 * * *", true, false),
+            ("manual,@daily,@hourly", true, false),
+        ] {
+            let mut volume = Volume::new(VolumeId::MIN, "data".to_owned(), NodeId::MIN);
+            for times in changes.split(',') {
+                let schedule = (times != "manual").then(|| Schedule {
+                    times: times.to_owned(),
+                    zone: Zone::named(""),
+                    overlap: Overlap::Skip,
+                });
+                let backup = (times != "off").then(|| BackupPolicy { schedule, ..keeping(1) });
+                let policy = VolumePolicy { backup, ..VolumePolicy::default() };
+                note_reduction(&mut volume, &policy, is_by_deployer, Timestamp(1));
+                volume.policy = policy;
+            }
+            assert_eq!(volume.status.reduced_from.is_some(), is_noted, "{changes}");
+        }
     }
 
     #[test]

@@ -52,3 +52,16 @@ is orders shoal volume fetch shop_data row --snapshot "$good"
 
 shoal volume backup shop_data --apply-to-earlier
 is 1 lines ls backups/snapshots
+
+# The end of future backups is a warning, by command or by file, until it is undone or an admin agrees.
+flagged() { shoal status --format '{{range .Conditions}}{{.Kind}}:{{.Severity}} {{end}}' || (($? <= 2)); }
+thief volume backup shop_data --off
+soon has backups_reduced:warning flagged
+refused "role \`admin\`" thief volume backup shop_data --accept
+thief volume backup shop_data --to "$PWD/backups" --secret shop-backup --schedule @yearly
+soon lacks backups_reduced flagged
+sed -i 's/x-backup: .*/x-backup: off/' compose.yaml
+thief stack deploy -c compose.yaml shop
+soon has backups_reduced:warning flagged
+shoal volume backup shop_data --accept
+soon lacks backups_reduced flagged

@@ -16,7 +16,8 @@ use shoal_wire::v1::volume::{
 
 pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
     let (before, policy) = change_policy(client, &args.target.volume, |policy| {
-        if args.off {
+        let stays_off = args.accept && policy.backup.is_none() && args.settings.to.is_none();
+        if args.off || stays_off {
             policy.backup = None;
             return Ok(());
         }
@@ -24,6 +25,9 @@ pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
     })
     .await?;
     let name = &before.name;
+    if args.accept {
+        retry(client, || client.v1(&ACCEPT, &[&before.id]).send()).await?;
+    }
     let Some(settings) = &policy.backup else {
         return print(&format!("Volume `{name}` is no longer backed up. Its backups stay.\n"));
     };
@@ -35,7 +39,6 @@ pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
         eprintln!("Volume `{name}` is backed up to {} from now on, {when}.", settings.to);
     }
     if args.accept {
-        retry(client, || client.v1(&ACCEPT, &[&before.id]).send()).await?;
         eprintln!("The backups that are in the repository now count as those of volume `{name}`.");
     }
     let hint = how_to_cancel(&args.target.volume);

@@ -188,6 +188,11 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "Backups of DATA are no longer reported as missing.",
     ),
     (
+        Kind::BackupsReduced,
+        "The backups of volume NAME were turned off, or made rarer.",
+        "The warning about fewer backups of volume NAME has ended.",
+    ),
+    (
         Kind::ClusterRestored,
         "The cluster was restored, and removes no backups until it is told that it is the real one.",
         "The restored cluster no longer waits to be told that it is the real one.",
