@@ -4,6 +4,7 @@
 //! can write any tags and any time into it. So a restore compares the repository's list with this
 //! record.
 
+use super::ledger::{Ledger, Maker};
 use super::listed::ListedBackup;
 use crate::codec::Added;
 use crate::{Timestamp, VolumeId};
@@ -137,6 +138,12 @@ impl BackupHistory {
 }
 
 impl<'a> Judged<'a> {
+    /// Whether the history lacks it, but the volume's ledger counts it as the cluster's own.
+    pub fn is_accepted_by(&self, ledger: &Ledger) -> bool {
+        self.standing == SnapshotStanding::Unrecorded
+            && self.backup.seen().is_some_and(|seen| ledger.maker_of(&seen) == Maker::ThisCluster)
+    }
+
     /// A snapshot that nothing is known about.
     pub const fn foreign(backup: &'a ListedBackup) -> Self {
         Self { backup, standing: SnapshotStanding::Foreign, index: None, at: backup.at }

@@ -52,7 +52,7 @@ choice() {
     refused "$future  2099-01-01" shoal volume restore db
     has '"code":"choice_needed"' curl -s --unix-socket "${DOCKER_HOST#unix://}" --noproxy '*' \
         -H 'Content-Type: application/json' -d "{\"ID\": \"$stranger\", \"Volume\": \"db\"}" http://shoal/shoal/v1/restores
-    is 'known unrecorded known foreign unrecorded' shoal volume backups db --format '{{.Standing}}'
+    is 'known accepted known foreign unrecorded' shoal volume backups db --format '{{.Standing}}'
     # The cluster has the sizes of the backups that it has seen being made, and of no others.
     is 'sized - sized - -' shoal volume backups db --format '{{if eq .Size "-"}}-{{else}}sized{{end}}'
     is 2 volume db '{{.Epoch}}'

@@ -172,10 +172,11 @@ function Listed({ volume }: { volume: Volume }) {
   // A node runs restic for this, so it is asked again only when there is something new.
   const key = `${volume.ID} ${volume.Policy.Backup?.To}`;
   const backups = useLoad(key, load, { on: [volume.LastBackup?.ID], noRetry: true });
-  const time = ({ At, Standing }: V1["ListedBackup"]) => (
+  const time = ({ At, Standing, Accepted }: V1["ListedBackup"]) => (
     <span class="row" title={DOUBTS[Standing]}>
       {moment(At)}
-      {Standing !== "known" && (
+      {Accepted && <Badge {...state("idle", "accepted")} />}
+      {Standing !== "known" && !Accepted && (
         <Badge {...state(Standing === "older" ? "idle" : "warn", STANDINGS[Standing])} />
       )}
     </span>

@@ -428,6 +428,9 @@ objects! {
         host: String,
         /// What the cluster knows about it.
         standing: BackupStanding,
+        /// It is `unrecorded`, but the cluster counts it as the volume's own, as after an
+        /// acceptance of the repository.
+        accepted: bool,
         /// The names of the volumes that a task wrote together with this one.
         with: Vec<String>,
         /// All backups with the same text here are of one instant.

@@ -55,6 +55,7 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
     let listed = client.v1(&BACKUPS, &[]).query(&query).send().await?;
     let now: Timestamp = SystemTime::now().into();
     let rows = list::rows(listed.iter().map(|it| {
+        let standing = if it.accepted { "accepted".to_owned() } else { word(&it.standing) };
         json!({
             "Snapshot": volumes::snapshot_id(&it.snapshot),
             "Volume": it.volume,
@@ -63,7 +64,7 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
             "Size": it.size_bytes.map_or_else(|| "-".to_owned(), volumes::size),
             "Host": it.host,
             // A manager of 0.1.0 does not say what it knows about a backup.
-            "Standing": if is_old { String::new() } else { word(&it.standing) },
+            "Standing": if is_old { String::new() } else { standing },
             "With": it.with.join(","),
             "Instant": it.instant.as_deref().unwrap_or_default(),
         })

@@ -253,12 +253,16 @@ async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volu
     }
     let mut standings = vec![SnapshotStanding::Foreign; listed.len()];
     let mut sizes = vec![None; listed.len()];
+    let mut accepted = BTreeSet::new();
     for volume in volumes {
         let named = listed.iter().enumerate().filter(|(_, backup)| backup.volume == volume.name);
         let (indexes, named): (Vec<usize>, Vec<&ListedBackup>) = named.unzip();
         let history = volume.backup_history();
         for (index, entry) in indexes.into_iter().zip(history.judge(volume.id, &named)) {
             standings[index] = standings[index].min(entry.standing);
+            if volume.status.backups.ledger.as_ref().is_some_and(|it| entry.is_accepted_by(it)) {
+                accepted.insert(entry.backup.snapshot.clone());
+            }
             let known = entry.index.and_then(|place| history.known.get(place));
             sizes[index] = sizes[index].or(known.and_then(|known| known.size_bytes));
         }
@@ -266,7 +270,9 @@ async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volu
     Ok(listed
         .into_iter()
         .zip(standings.into_iter().zip(sizes))
-        .map(|(backup, (standing, size_bytes))| write_listed(backup, standing, size_bytes))
+        .map(|(backup, (standing, size_bytes))| {
+            write_listed(backup, standing, size_bytes, &accepted)
+        })
         .collect())
 }
 
@@ -274,8 +280,10 @@ fn write_listed(
     backup: ListedBackup,
     standing: SnapshotStanding,
     size_bytes: Option<u64>,
+    accepted: &BTreeSet<String>,
 ) -> volume::ListedBackup {
     volume::ListedBackup {
+        accepted: standing == SnapshotStanding::Unrecorded && accepted.contains(&backup.snapshot),
         snapshot: backup.snapshot,
         at: time::rfc3339(backup.at),
         volume: backup.volume,
