@@ -3,7 +3,7 @@
 
 use crate::digest::Digest;
 use crate::redacted::Redacted;
-use crate::{Meta, StackId};
+use crate::{IdentityId, Meta, StackId};
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +38,10 @@ pub struct StackVariables {
     pub secrets: BTreeMap<String, Vec<SecretPiece>>,
     /// The secrets of which a variable was set since they were last deployed.
     pub due_secrets: BTreeSet<String>,
+    /// The values that no admin has set, each with its deployer if that is known.
+    pub deployers: BTreeMap<VariableKey, Option<IdentityId>>,
+    /// Whoever has read a lower [`VariablesView::revision`] has missed a change of an admin.
+    pub admins_revision: u64,
 }
 
 /// One text of a version into which variables were filled.
@@ -83,6 +87,8 @@ pub struct TakenVariables {
     pub secrets: BTreeMap<String, Vec<SecretPiece>>,
     /// The names of the variables that were left blank.
     pub blank: Vec<String>,
+    /// The values that the version has from the cluster.
+    pub used: Vec<(VariableKey, Option<Redacted<String>>)>,
 }
 
 /// What a user sets and removes.
@@ -103,6 +109,8 @@ pub struct VariablesView {
     /// Grows with each change. It is 0 while nothing is stored.
     pub revision: u64,
     pub values: Vec<(VariableKey, Option<Redacted<String>>, VariableState)>,
+    /// The values that no admin has set.
+    pub by_deployers: BTreeSet<VariableKey>,
     pub files: Vec<String>,
     /// The names of the stack's secrets.
     pub secrets: Vec<String>,

@@ -31,8 +31,6 @@ pub struct Taken {
     pub local_secrets: Vec<LocalSecret>,
     /// The names of the variables whose values only the cluster had.
     pub from_cluster: BTreeSet<String>,
-    /// Those of them that have shaped more than a service's environment and the data of secrets.
-    pub in_settings: BTreeSet<String>,
     /// Whether this computer has a `.env`, or a file in its place.
     pub has_local_file: bool,
     /// The values that went into secrets, by their names. A task may print one.
@@ -76,8 +74,9 @@ impl Project<'_> {
     }
 
     fn survey<'s>(&'s self, stack: &'s str) -> Survey<'s> {
-        let (taken, uses, shared, placeholders) = Default::default();
-        let mut survey = Survey { ledger: &self.ledger, stack, taken, uses, shared, placeholders };
+        let (taken, uses, used, shared, placeholders) = Default::default();
+        let mut survey =
+            Survey { ledger: &self.ledger, stack, taken, uses, used, shared, placeholders };
         let (mut tree, secrets) = self.resolved();
         survey.walk(&mut tree, &mut Vec::new());
         if !survey.taken.request.fillings.is_empty() {
@@ -91,8 +90,8 @@ impl Project<'_> {
             }
         }
         let settings = SETTINGS.iter().filter_map(|name| self.root.source.variables.get(*name));
-        settings.for_each(|filled| survey.note_setting(&filled.shown, Usage::Shown));
-        survey.note_setting(&self.ledger.structural, Usage::Shown);
+        settings.for_each(|filled| survey.note(&filled.shown, Usage::Shown));
+        survey.note(&self.ledger.structural, Usage::Shown);
         survey
     }
 }
@@ -102,6 +101,8 @@ struct Survey<'a> {
     stack: &'a str,
     taken: Taken,
     uses: BTreeMap<VariableKey, (Rc<Variable>, Usage)>,
+    /// The values from the cluster, also those on which a local line of the same name builds.
+    used: BTreeMap<VariableKey, Option<String>>,
     /// The variables that the stored file would show if they had a value.
     shared: BTreeSet<VariableKey>,
     placeholders: BTreeMap<String, Rc<Variable>>,
@@ -158,13 +159,8 @@ impl Survey<'_> {
                 self.check(node, variable);
             }
         }
-        for (variables, usage) in [(&filled.shown, Usage::Shown), (&filled.tested, Usage::Tested)] {
-            if path.get(2).is_some_and(|key| key == "environment") {
-                self.note(variables, usage);
-            } else {
-                self.note_setting(variables, usage);
-            }
-        }
+        self.note(&filled.shown, Usage::Shown);
+        self.note(&filled.tested, Usage::Tested);
         self.shared.extend(filled.defaults.iter().map(|(_, key)| key.clone()));
         let pieces = self.pieces(filled, start);
         let (service, path) = match path {
@@ -216,15 +212,12 @@ impl Survey<'_> {
         }
     }
 
-    fn note_setting(&mut self, variables: &[Rc<Variable>], usage: Usage) {
-        let stored =
-            variables.iter().filter(|it| matches!(it.origin, Origin::Cluster | Origin::Hidden));
-        self.taken.in_settings.extend(stored.map(|variable| variable.key.name.clone()));
-        self.note(variables, usage);
-    }
-
     fn note(&mut self, variables: &[Rc<Variable>], usage: Usage) {
         for variable in variables {
+            if matches!(variable.origin, Origin::Cluster | Origin::Hidden) {
+                let value = || (variable.origin == Origin::Cluster).then(|| variable.value.clone());
+                self.used.entry(variable.key.clone()).or_insert_with(value);
+            }
             let first = || (variable.clone(), usage);
             let known = self.uses.entry(variable.key.clone()).or_insert_with(first);
             // A later line of a file may build on an earlier one of the same name.
@@ -324,6 +317,8 @@ impl Survey<'_> {
             self.differs(key);
             self.taken.request.removed.push(key.clone());
         }
+        let used = self.used.into_iter().map(|(key, value)| TakenVariable { key, value });
+        self.taken.request.used = used.collect();
         self.taken.has_local_file = !ledger.variable_files.is_empty();
         self.taken.request.files = ledger.local_files.iter().cloned().collect();
         self.taken.request.revision = ledger.supply.map_or(0, |supply| supply.stored.revision);

@@ -2,6 +2,7 @@
 
 use super::handler::{Call, Handler};
 use super::plan;
+use super::variables::setter;
 use crate::context::Context;
 use crate::loops::forecast::Forecast;
 use crate::{host_paths, project_copies};
@@ -185,12 +186,12 @@ impl Handler for RollBackStack {
         check_images(&call, target)?;
         let mut items = items_of(call.state, target.deployment_id);
         let mut warnings = restoration::prepare(call.state, &mut items, restores_secrets);
-        let mut variables = None;
-        if restores_secrets {
-            variables = keeping::restored(call.state, &name, &items).map(Box::new);
+        let (variables, kept) = if restores_secrets {
+            (keeping::restored(call.state, &name, &items), Vec::new())
         } else {
-            warnings.extend(keeping::keep(call.state, stack, &mut items));
-        }
+            keeping::keep(call.state, stack, &mut items)
+        };
+        warnings.extend(kept);
         if to.is_none() && !warnings.is_empty() {
             restoration::check_effect(call.state, stack, target.number, &items)?;
         }
@@ -222,7 +223,7 @@ impl Handler for RollBackStack {
             from_backups: None,
             lists: Default::default(),
             guessed_paths: Vec::new(),
-            variables,
+            variables: variables.map(Box::new),
             spared,
         };
         let state = call.context.fresh_view().await?;
@@ -307,7 +308,13 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
         actions.extend(seal(call.context.gate.is_some(), state, request.id, request.staged)?);
         actions.extend(paths.writes(state, &*call.context.ids));
         actions.extend(volumes.writes(state, &steps)?);
-        actions.extend(taking::write(state, &request, &steps.items, steps.ids)?);
+        actions.extend(taking::write(
+            state,
+            &request,
+            &steps.items,
+            setter(call.context),
+            steps.ids,
+        )?);
         actions.push(write(Object::Stack(Box::new(stack))));
         Ok((actions, number))
     };
@@ -328,7 +335,7 @@ fn try_version(
 ) -> Result<(Deployed, PathPlan, VolumePlan, State), Failure> {
     let steps = steps(context, state, request)?;
     let stack = next_stack(state, &steps, request, None)?;
-    taking::write(state, request, &steps.items, steps.ids)?;
+    taking::write(state, request, &steps.items, setter(context), steps.ids)?;
     let is_compose = stack.dialect == Dialect::Compose;
     let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
     copy.apply(new_volumes::removals(state, &steps)).map_err(plan::refusal)?;

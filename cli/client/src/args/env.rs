@@ -33,6 +33,8 @@ pub(crate) enum EnvCommand {
         #[arg(required = true, value_name = "NAME[=VALUE]")]
         variables: Vec<String>,
     },
+    /// Review the values that deployers have set, so that they may get an admin's rights
+    Accept,
     /// Remove stored variables
     #[command(visible_aliases = ["remove", "unset"])]
     Rm {

@@ -2,7 +2,7 @@
 
 use crate::args::env::{EnvArgs, EnvCommand};
 use crate::client::Client;
-use crate::commands::print;
+use crate::commands::{print, prune};
 use crate::error::{CliError, Result};
 use crate::masking::{self, Mask};
 use crate::render::list::{self, ListStyle};
@@ -14,7 +14,7 @@ use shoal_wire::docker::service::Service;
 use shoal_wire::v1::variables::{
     EDIT_VARIABLES, StackVariables, VARIABLES, VariableEdit, VariableState,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -24,6 +24,7 @@ struct Row<'a> {
     name: &'a str,
     value: String,
     state: &'static str,
+    set_by: &'static str,
 }
 
 pub(super) async fn dispatch(client: &Client, EnvArgs { stack, command }: EnvArgs) -> Result<()> {
@@ -38,6 +39,7 @@ pub(super) async fn dispatch(client: &Client, EnvArgs { stack, command }: EnvArg
             let set = variables.iter().map(|text| assignment(text)).collect::<Result<_>>()?;
             VariableEdit { set, file, remove: Vec::new() }
         }
+        EnvCommand::Accept => return accept(client, &stack).await,
         EnvCommand::Rm { file, names } => {
             VariableEdit { remove: names, file, ..Default::default() }
         }
@@ -89,6 +91,36 @@ fn assignment(text: &str) -> Result<(String, String)> {
     }
 }
 
+/// Sets again exactly the values that it has shown, whatever a deployer stores meanwhile.
+async fn accept(client: &Client, stack: &str) -> Result<()> {
+    if !client.is_admin().await? {
+        return Err(CliError::refused("only an admin can accept the values of deployers"));
+    }
+    let mut files = BTreeMap::<String, BTreeMap<String, String>>::new();
+    let mut lines = BTreeSet::new();
+    for variable in stored(client, stack).await?.variables.into_iter().filter(|it| it.by_deployer) {
+        let (file, name) = (variable.key.shown_file().to_owned(), variable.key.name);
+        let Some(value) = variable.value else {
+            eprintln!("Note: {} is never shown, so only `env set` replaces it", escaped(&name));
+            continue;
+        };
+        lines.insert(escaped(&format!("{file}: {name}={value}")) + "\n");
+        files.entry(file).or_default().insert(name, value);
+    }
+    if files.is_empty() {
+        return print(&format!("Stack {stack} has no value to accept.\n"));
+    }
+    print(&format!("These values will count as yours:\n{}", String::from_iter(lines)))?;
+    if !prune::confirm()? {
+        return Err(CliError::refused("nothing was accepted"));
+    }
+    for (file, set) in files {
+        let edit = VariableEdit { set, file: Some(file), remove: Vec::new() };
+        client.v1(&EDIT_VARIABLES, &[stack]).body(&edit).send().await?;
+    }
+    print(&format!("Accepted the values for stack {stack}.\n"))
+}
+
 async fn ls(client: &Client, stack: &str, shows_values: bool, format: Option<&str>) -> Result<()> {
     let stored = stored(client, stack).await?;
     if !stored.available {
@@ -108,11 +140,18 @@ async fn ls(client: &Client, stack: &str, shows_values: bool, format: Option<&st
             VariableState::Pending => "takes effect with the next deployment",
             VariableState::Unused => "unused",
         },
+        set_by: if variable.by_deployer { "deployer" } else { "admin" },
     });
     // `.env` may be an `env_file` too, and then has each variable twice.
     let mut rows = Vec::from_iter(rows.collect::<BTreeSet<_>>());
     rows.dedup_by(|a, b| (a.file, a.name, &a.value) == (b.file, b.name, &b.value));
     let rows = list::rows(rows.into_iter().filter_map(|row| serde_json::to_value(row).ok()));
-    let columns = [("NAME", "Name"), ("VALUE", "Value"), ("FILE", "File"), ("STATE", "State")];
+    let columns = [
+        ("NAME", "Name"),
+        ("VALUE", "Value"),
+        ("FILE", "File"),
+        ("SET BY", "SetBy"),
+        ("STATE", "State"),
+    ];
     print(&list::render(&rows, &columns, &[], &ListStyle { format, quiet: None })?)
 }

@@ -59,6 +59,10 @@ objects! {
         value: Option<String>,
         state: VariableState,
     }
+    omitempty {
+        /// No admin has set the value, so a version that takes it has only a deployer's rights.
+        by_deployer: bool,
+    }
 
     /// One text of a version into which variables were filled.
     #[derive(Eq, PartialOrd, Ord)]
@@ -93,7 +97,8 @@ objects! {
 
     /// The variables that a version has taken.
     pub struct TakenVariables {
-        /// The `Revision` with which the files were read. Any other refuses the version.
+        /// The `Revision` with which the files were read. A later change refuses a version that
+        /// stores something, unless a deployer has made it and an admin deploys.
         revision: u64,
         /// The variables to store.
         values: Vec<TakenVariable>,
@@ -104,12 +109,14 @@ objects! {
         secrets: BTreeMap<String, Vec<SecretPiece>>,
         /// The names of the variables that were left blank.
         blank: Vec<String>,
+        /// The values that the version has from the cluster.
+        used: Vec<TakenVariable>,
         fillings: Vec<Filling>,
         /// The resolved file with placeholders in place of the values. Empty if it has none.
         template: String,
     }
 
-    /// A variable that a deployment stores.
+    /// A variable that a deployment stores or uses.
     pub struct TakenVariable {
         key: VariableKey,
         /// Null if only secrets use it.

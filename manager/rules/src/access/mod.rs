@@ -1,6 +1,6 @@
 //! What a caller who is no admin may do and see. See docs/explanations/access.md.
 //!
-//! An admin's request never comes here. Any other passes a [`Gate`]:
+//! Any request but an admin's passes a [`Gate`]:
 //!
 //! 1. `request` classifies it, finds the stacks of its objects, and asks for the caller's role
 //!    there. `objects`, `stacks` and `volumes` have the details, and `spec` holds each spec to a
@@ -35,8 +35,8 @@ pub use gate::Gate;
 pub use later::Later;
 pub(crate) use objects::refuse_shared_secret;
 pub use sight::Sight;
-pub(crate) use spec::is_confined;
 pub use spec::locked_stacks;
+pub(crate) use spec::{beyond_deployer, has_deployers, is_confined, is_locked, privileged};
 pub(crate) use stacks::no_versions;
 pub use texts::{concerns, worded_for};
 pub use views::certificate;

@@ -1,5 +1,6 @@
 //! Sets and removes stored variables. It changes no service and no secret.
 
+use super::authors::Setter;
 use super::record;
 use crate::{Failure, IdSource};
 use shoal_model::cluster::Redacted;
@@ -18,6 +19,7 @@ const COPIED_BYTES_MIN: usize = 8;
 pub fn decide(
     state: &State,
     edit: &VariableEdit,
+    setter: Setter,
     repeated: bool,
     ids: &dyn IdSource,
 ) -> Result<(Vec<StoreAction>, Vec<String>), Failure> {
@@ -29,16 +31,17 @@ pub fn decide(
     let fillings = record::current_fillings(state, stack).unwrap_or_default();
     let in_services = fillings.iter().flat_map(|it| it.variables()).map(|(key, _)| key).collect();
     let draft = record::draft(state, stack, ids);
-    let mut editor = Editor { draft, in_services, notes: Vec::new(), written_bytes: 0 };
+    let mut editor = Editor { draft, setter, in_services, notes: Vec::new(), written_bytes: 0 };
     editor.apply(edit, repeated)?;
     if state.stack_by_name(stack).is_none() {
         editor.notes = vec![format!("stack `{stack}` has not been deployed yet")];
     }
-    Ok((Vec::from_iter(record::write(state, editor.draft)?), editor.notes))
+    Ok((Vec::from_iter(record::write(state, editor.draft, setter)?), editor.notes))
 }
 
 struct Editor<'a> {
     draft: StackVariables,
+    setter: Setter,
     /// The variables that the current version has filled in outside of its secrets.
     in_services: BTreeSet<&'a VariableKey>,
     notes: Vec<String>,
@@ -102,6 +105,7 @@ impl Editor<'_> {
     }
 
     fn set(&mut self, key: VariableKey, value: &Redacted<String>) -> Result<(), Failure> {
+        self.setter.sign(&mut self.draft, &key);
         let StackVariables { stack, values, secrets, due_secrets, .. } = &mut self.draft;
         let mut copy = || {
             self.written_bytes += value.0.len();
@@ -236,7 +240,7 @@ mod tests {
 
     fn set(draft: StackVariables, file: Option<&str>, to: &str) -> Result<StackVariables, Failure> {
         let (in_services, notes, written_bytes) = Default::default();
-        let mut editor = Editor { draft, in_services, notes, written_bytes };
+        let mut editor = Editor { draft, setter: Setter::Admin, in_services, notes, written_bytes };
         let values = [("A".to_owned(), Some(Redacted(to.to_owned())))].into();
         let edit = VariableEdit { stack: "shop".into(), file: file.map(str::to_owned), values };
         editor.apply(&edit, false)?;

@@ -38,8 +38,13 @@ pub fn restored(state: &State, stack: &str, items: &[Item]) -> Option<TakenVaria
     Some(TakenVariables { revision, values, ..TakenVariables::default() })
 }
 
-/// Gives the `items` of an earlier version today's values. Returns warnings that name them.
-pub fn keep(state: &State, stack: &Stack, items: &mut Vec<Item>) -> Vec<String> {
+/// Gives the `items` of an earlier version today's values. Returns them, and warnings that name
+/// them.
+pub fn keep(
+    state: &State,
+    stack: &Stack,
+    items: &mut Vec<Item>,
+) -> (Option<TakenVariables>, Vec<String>) {
     let today = Today::of(state, stack);
     let mut fillings: Vec<_> = items.iter().filter_map(Item::fillings).flatten().cloned().collect();
     let is_recorded = items.iter().any(Item::is_about_variables);
@@ -47,6 +52,7 @@ pub fn keep(state: &State, stack: &Stack, items: &mut Vec<Item>) -> Vec<String> 
         fillings = guessed_fillings(state, stack, items);
     }
     let mut keeper = Keeper::new(fillings.iter());
+    let mut used = Vec::new();
     for filling in &mut fillings {
         // Only a deployment of the files takes the stored name of an image again.
         for piece in &mut filling.pieces {
@@ -57,6 +63,9 @@ pub fn keep(state: &State, stack: &Stack, items: &mut Vec<Item>) -> Vec<String> 
             items.iter_mut().any(|item| put_into_item(item, present, filling, new))
         });
         if let Some(renewed) = renewed {
+            for ((key, new), (_, old)) in renewed.variables().zip(filling.variables()) {
+                used.extend((new.text != old.text).then(|| (key.clone(), Some(new.text.clone()))));
+            }
             *filling = renewed;
         }
     }
@@ -67,7 +76,9 @@ pub fn keep(state: &State, stack: &Stack, items: &mut Vec<Item>) -> Vec<String> 
     if !keeper.kept.is_empty() {
         drop_old_values_from_file(items);
     }
-    keeper.warnings()
+    let revision = record::revision(state, &stack.name);
+    let taken = TakenVariables { revision, used, ..TakenVariables::default() };
+    ((!taken.used.is_empty()).then_some(taken), keeper.warnings())
 }
 
 /// The spec `old` for an automatic rollback of `service`, with the new values that another service

@@ -1,5 +1,6 @@
 //! Reads and writes the object with a stack's variables, and finds the fillings of its versions.
 
+use super::authors::Setter;
 use crate::{Failure, IdSource};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::object::StoreObject as _;
@@ -25,18 +26,39 @@ pub(super) fn draft(state: &State, stack: &str, ids: &dyn IdSource) -> StackVari
 
 pub(super) fn empty(stack: &str, id_bits: u128) -> StackVariables {
     let (id, meta) = (StackId::from_bits(id_bits), Meta::default());
-    let (values, files, secrets, due_secrets) = Default::default();
-    StackVariables { id, meta, stack: stack.to_owned(), values, files, secrets, due_secrets }
+    let (values, files, secrets, due_secrets, deployers) = Default::default();
+    StackVariables {
+        id,
+        meta,
+        stack: stack.to_owned(),
+        values,
+        files,
+        secrets,
+        due_secrets,
+        deployers,
+        admins_revision: 0,
+    }
 }
 
 /// Stores the draft, if it differs from what the store has.
-pub(super) fn write(state: &State, draft: StackVariables) -> Result<Option<StoreAction>, Failure> {
+pub(super) fn write(
+    state: &State,
+    mut draft: StackVariables,
+    setter: Setter,
+) -> Result<Option<StoreAction>, Failure> {
+    draft.deployers.retain(|key, _| draft.values.contains_key(key));
     if draft.values.is_empty() && draft.files.is_empty() && draft.secrets.is_empty() {
         return Ok(removal(state, &draft.stack));
     }
     check_size(&draft.stack, codec::encode(&draft).map_or(usize::MAX, |bytes| bytes.len()))?;
-    Ok(match state.variables_of(&draft.stack) {
-        Some(stored) if *stored == draft => None,
+    let stored = state.variables_of(&draft.stack);
+    if stored == Some(&draft) {
+        return Ok(None);
+    }
+    if setter == Setter::Admin {
+        draft.admins_revision = revision(state, &draft.stack) + 1;
+    }
+    Ok(match stored {
         Some(_) => Some(StoreAction::Update(Object::StackVariables(Box::new(draft)))),
         None => Some(StoreAction::Create(Object::StackVariables(Box::new(draft)))),
     })

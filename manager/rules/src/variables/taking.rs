@@ -1,7 +1,8 @@
 //! What a deployment does to the stored variables, and what it gets from them in the leader.
 
+use super::authors::{self, Chosen, Setter};
 use super::record;
-use crate::{Failure, IdSource};
+use crate::{Failure, IdSource, access};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::DeployStack;
@@ -9,7 +10,7 @@ use shoal_model::level;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::{Content, Item, SecretData};
-use shoal_model::variables::{TakenVariables, joined};
+use shoal_model::variables::{StackVariables, TakenVariables, joined};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -47,39 +48,57 @@ pub fn add_due_data(state: &State, request: &mut DeployStack) {
 /// The write that goes into the entry which commits the version with these `items`.
 ///
 /// # Errors
-/// The variables have changed since the files were read, or the version would lose a value.
+/// The variables have changed since the files were read, or the version would lose a value, or
+/// it would give an admin's rights to a deployer's value.
 pub fn write(
     state: &State,
     request: &DeployStack,
     items: &[&Item],
+    setter: Setter,
     ids: &dyn IdSource,
 ) -> Result<Option<StoreAction>, Failure> {
     check_level(state, &request.items)?;
     let Some(taken) = &request.variables else { return Ok(None) };
     let stack = &request.name;
-    // A version that overwrites nothing counts as made before the other change.
-    let has_due = state.variables_of(stack).is_some_and(|stored| !stored.due_secrets.is_empty());
-    let overwrites = has_due || !taken.values.is_empty() || !taken.removed.is_empty();
-    if overwrites && taken.revision != record::revision(state, stack) {
+    if conflicts(state.variables_of(stack), taken, setter) {
         let text = format!(
             "the variables of stack `{stack}` were changed while this version was prepared: deploy again"
         );
         return Err(Failure::new(ErrorCode::Conflict, text));
     }
     check_blanks(state, stack, taken, items)?;
+    let chosen = match setter {
+        Setter::Admin => authors::check(state, request, items)?,
+        Setter::Deployer(_) => Chosen::new(),
+    };
     let mut draft = record::draft(state, stack, ids);
     for key in &taken.removed {
         draft.values.remove(key);
     }
+    let has_deployers = access::has_deployers(state, stack);
+    for value in &taken.values {
+        // To store a value of the cluster again is not to have reviewed it.
+        let author = match chosen.get(&value.0) {
+            Some(id) => Setter::Deployer(*id),
+            None if request.restores.is_some() => Setter::of(Some(&draft), value, has_deployers),
+            None => setter,
+        };
+        author.sign(&mut draft, &value.0);
+    }
     draft.values.extend(taken.values.clone());
     draft.files.extend(taken.files.iter().cloned());
     if request.restores.is_some() {
-        return record::write(state, draft);
+        return record::write(state, draft, setter);
     }
     draft.secrets.retain(|name, _| state.secret_by_name(SecretKind::Secret, name).is_some());
+    let is_overtaken = taken.revision != record::revision(state, stack);
     for item in items {
         let Content::Secret(secret) = &item.content else { continue };
         let name = &secret.spec.name;
+        // Data that was set meanwhile waits for the next deployment.
+        if is_overtaken && draft.due_secrets.contains(name) {
+            continue;
+        }
         match (secret.spec.kind, &secret.data) {
             (SecretKind::Secret, SecretData::New(_)) => {
                 draft.due_secrets.remove(name);
@@ -97,7 +116,19 @@ pub fn write(
         }
     }
     draft.due_secrets.retain(|name| draft.secrets.contains_key(name));
-    record::write(state, draft)
+    record::write(state, draft, setter)
+}
+
+/// Whether a version would overwrite a change that its author has not seen. No deployer's change
+/// holds an admin up, or a loop of them could do so for ever.
+fn conflicts(stored: Option<&StackVariables>, taken: &TakenVariables, setter: Setter) -> bool {
+    let has_missed = match setter {
+        Setter::Admin => stored.is_some_and(|stored| taken.revision < stored.admins_revision),
+        Setter::Deployer(_) => taken.revision != stored.map_or(0, |stored| stored.meta.version.0),
+    };
+    // A version that overwrites nothing counts as made before the other change.
+    let has_due = stored.is_some_and(|stored| !stored.due_secrets.is_empty());
+    has_missed && (has_due || !taken.values.is_empty() || !taken.removed.is_empty())
 }
 
 /// A client knows which variables had a value only if the current version has recorded them. If it
@@ -133,4 +164,39 @@ fn check_blanks(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::variables::VariableKey;
+
+    const DEPLOYER: Setter = Setter::Deployer(None);
+
+    #[test]
+    fn a_version_conflicts_only_if_it_overwrites_and_an_admins_only_with_an_admins_change() {
+        let mut stored = StackVariables { admins_revision: 5, ..record::empty("shop", 1) };
+        stored.meta.version.0 = 9;
+        for (setter, revision, changes, expected) in [
+            (Setter::Admin, 4, 1, true),
+            (Setter::Admin, 5, 1, false),
+            (DEPLOYER, 5, 1, true),
+            (DEPLOYER, 5, 0, false),
+            (DEPLOYER, 9, 1, false),
+        ] {
+            let removed = vec![VariableKey::default(); changes];
+            let taken = TakenVariables { revision, removed, ..TakenVariables::default() };
+            assert_eq!(conflicts(Some(&stored), &taken, setter), expected, "{setter:?} {revision}");
+        }
+    }
+
+    #[test]
+    fn a_value_that_was_read_and_is_gone_is_no_admins() {
+        let value = |text: &str| (VariableKey::default(), Some(Redacted(text.to_owned())));
+        let stored = StackVariables { values: [value("own")].into(), ..record::empty("shop", 1) };
+        assert_eq!(Setter::of(Some(&stored), &value("own"), true), Setter::Admin);
+        assert_eq!(Setter::of(Some(&stored), &value("other"), true), DEPLOYER);
+        assert_eq!(Setter::of(None, &value("other"), true), DEPLOYER);
+        assert_eq!(Setter::of(None, &value("other"), false), Setter::Admin);
+    }
 }

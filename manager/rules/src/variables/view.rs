@@ -27,6 +27,7 @@ pub fn of_stack(state: &State, name: &str) -> VariablesView {
         doubt_after_failure(state, stored, &mut states);
         let values = stored.values.clone().into_iter().zip(states);
         view.values = values.map(|((key, value), state)| (key, value, state)).collect();
+        view.by_deployers = stored.deployers.keys().cloned().collect();
         view.files = stored.files.iter().cloned().collect();
     }
     let mut seen = BTreeSet::new();

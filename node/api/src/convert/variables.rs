@@ -17,15 +17,18 @@ pub(crate) fn read(taken: wire::TakenVariables) -> (TakenVariables, Vec<Item>) {
     });
     let mut items = Item::of_text(&taken.template, Content::Template);
     items.extend(Item::of_fillings(fillings));
-    let values = taken.values.into_iter().map(|it| (read_key(it.key), it.value.map(Redacted)));
+    let read_value = |it: wire::TakenVariable| (read_key(it.key), it.value.map(Redacted));
+    let values = taken.values.into_iter().map(read_value);
+    let used = taken.used.into_iter().map(read_value).collect();
     let secrets = taken.secrets.into_iter().map(|(name, pieces)| (name, read_secret(pieces)));
     let removed = taken.removed.into_iter().map(read_key).collect();
     let (values, secrets) = (values.collect(), secrets.collect());
-    (TakenVariables { revision, values, removed, files, secrets, blank }, items)
+    (TakenVariables { revision, values, removed, files, secrets, blank, used }, items)
 }
 
 pub(crate) fn write(view: VariablesView) -> wire::StackVariables {
     let variables = view.values.into_iter().map(|(key, value, state)| wire::StoredVariable {
+        by_deployer: view.by_deployers.contains(&key),
         key: write_key(key),
         value: value.map(|value| value.0),
         state: match state {

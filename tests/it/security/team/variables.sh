@@ -81,7 +81,8 @@ lacks hush-one shoal svc inspect -f '{{json .Spec}}' shop_web
 echo 'services: {web: {volumes: ["${CONF:-./public.env}:/conf:ro"]}}' >bind.yaml
 echo KEY=other >.env.production
 dan env set CONF=/usr/share
-refused 'mounts /usr/share of its node' shoal deploy -c compose.yaml -c bind.yaml </dev/null
+refused 'a deployer may have chosen `CONF`' shoal deploy -c compose.yaml -c bind.yaml
+got_has 'may not read'
 for path in ./.env.production ./.git/config .; do
     dan env set CONF=$path
     refused "CONF can't choose what is read" shoal deploy -c compose.yaml -c bind.yaml
@@ -99,6 +100,46 @@ cd ../clone
 refused 'PASSWORD had a value and now has none' dan deploy
 shoal stack rm shop
 is '' shoal env ls --format '{{.Name}}'
+
+# An admin's version that takes a deployer's value has that deployer's rights.
+in_project tools
+cat >compose.yaml <<'END'
+name: shoptools
+services:
+  web: {image: "${IMAGE:-busybox}", environment: [MODE], deploy: {replicas: 0}}
+END
+with() { shoal deploy -c compose.yaml -c - "${@:2}" <<<"services: {web: {$1}}"; }
+dan env set MODE=hush-one HOST=bank.test PORT=8099
+shoal deploy
+refused 'may have chosen `MODE`' with 'cap_add: [SYS_ADMIN]' --variables stored; hides
+MODE=own refused 'may have chosen `HOST`,' with 'x-routes: ["${HOST}:80"]'
+MODE=own refused 'may have chosen `PORT`,' with 'ports: ["${PORT}:80"]'
+dan env set IMAGE=bank
+refused 'no allowance for image `bank`' with 'build: {dockerfile_inline: FROM busybox}'
+lacks bank docker image ls
+dan env rm IMAGE HOST PORT
+refused 'only an admin' dan env accept
+refused 'MODE=hush-one' shoal env accept <<<n
+is deployer shoal env ls --format '{{.SetBy}}'
+shoal env accept <<<y
+with 'cap_add: [SYS_ADMIN]'
+
+# Nor does a rollback carry such a value into a version with more rights.
+shoal deploy
+soon dan env set MODE=hush-two
+dan deploy
+refused 'may have chosen `MODE`' shoal rollback --to 2
+
+# The client has read the variables when it opens the pipe. Only an admin's change then holds it up.
+overtaken_by() {
+    rm -f late.env; mkfifo late.env
+    { "$@" env set OTHER="$1" >&2; } >late.env &
+    with 'env_file: late.env' --variables local
+}
+echo MODE=hush-three >.env
+refused 'were changed while' overtaken_by shoal
+overtaken_by dan
+is 'MODE admin OTHER deployer' shoal env ls --format '{{.Name}} {{.SetBy}}'
 
 # A bad release goes back by itself, but not to a password that the database no longer has.
 in_project bank

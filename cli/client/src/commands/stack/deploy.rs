@@ -7,7 +7,7 @@ use super::files::{self, Loaded};
 use super::kept_images::Kept;
 use super::objects::warn;
 use super::{builds, image_names, images, kept_images, readiness, release, rights, summary, watch};
-use super::{existing_data, from_docker, gained_rights, writers};
+use super::{existing_data, from_docker, writers};
 use crate::args::stack::{DeployArgs, Resolve};
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
@@ -44,7 +44,6 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: String) -> 
         masking::lifted(|| eprint!("{}", loaded.paths.text(false)));
     }
     check_prune(&loaded.stack, &options)?;
-    gained_rights::confirm(client, &loaded.stack, &loaded.stored_settings, options.plan).await?;
     writers::confirm(&mut loaded.stack)?;
     if let Some(text) = &args.promote_after {
         set_promotion(&mut loaded.stack, text)?;
@@ -94,11 +93,14 @@ async fn carry_out(
     }
     let before = versions.pop();
     let follows = before.as_ref().map(|version| version.deployment_id.clone()).unwrap_or_default();
-    let plan = || {
+    let plan = || -> Result<DeployRequest> {
         let options = DeployOptions { plan: true, ..options.clone() };
         let objects = request(loaded.stack.clone(), false)?;
         Ok(DeployRequest { follows: follows.clone(), options, ..objects })
     };
+    if loaded.has_deployers_values && !due.is_empty() {
+        check_values(client, &loaded, plan()?).await?;
+    }
     let backups = existing_data::ask_early(client, args, &name, &on_nodes, plan).await?;
     let mut draft = Draft { args, loaded: &loaded, options, present, follows, stamps, backups };
     let mut deployed = draft.hand_over(client, due).await?;
@@ -112,6 +114,20 @@ async fn carry_out(
         (outcome, _) => outcome?,
     }
     summary::show(client, &name, &outcome, &args.wait).await
+}
+
+/// A build has an admin's rights too, so the leader judges the values of deployers before it runs.
+async fn check_values(client: &Client, loaded: &Loaded, plan: DeployRequest) -> Result<()> {
+    if !client.is_admin().await? {
+        return Ok(());
+    }
+    let plan = DeployRequest { variables: loaded.variables.clone(), ..plan };
+    let error = send(client, &loaded.stack.name, plan).await.err();
+    // Any other error may be due to the images that are missing, or else comes again.
+    let is_final = |error: &CliError| {
+        matches!(error.code(), Some(ErrorCode::PermissionDenied | ErrorCode::Conflict))
+    };
+    error.filter(is_final).map(refusal).map_or(Ok(()), Err)
 }
 
 /// Takes the builds whose results run already out of `due`, and returns the stamps of those images.

@@ -1,7 +1,7 @@
 //! Deploys a text that was edited in the dashboard. The page gets no use of this machine's files,
 //! variables or logins.
 
-use super::{deploy, files, gained_rights, images, objects, versions, watch};
+use super::{deploy, files, images, objects, versions, watch};
 use crate::args::stack::Resolve;
 use crate::client::Client;
 use crate::commands::env;
@@ -39,9 +39,7 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     deploy::check_prune(&stack, &options)?;
     leave_out_unwritten(client, &mut stack).await?;
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
-    let mut warnings = std::mem::take(&mut stack.warnings);
-    // The page shows the plan and its warnings before the user can deploy.
-    warnings.extend(gained_rights::warning(client, &stack, &taken.in_settings).await?);
+    let warnings = std::mem::take(&mut stack.warnings);
     let earlier = match follows.as_str() {
         "" => Vec::new(),
         _ => watch::status(client, name).await.map(|status| status.versions).unwrap_or_default(),

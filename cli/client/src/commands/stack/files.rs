@@ -41,8 +41,8 @@ pub(super) struct Loaded {
     pub(super) variables: Option<TakenVariables>,
     /// What the user should know of them if the deployment fails.
     pub(super) note_for_failure: Option<String>,
-    /// See [`Taken::in_settings`].
-    pub(super) stored_settings: BTreeSet<String>,
+    /// Whether a deployer has set one of the stored variables.
+    pub(super) has_deployers_values: bool,
 }
 
 /// Reads the files as the stack `name`.
@@ -125,7 +125,7 @@ fn load(
             paths,
             variables: None,
             note_for_failure: None,
-            stored_settings: taken.in_settings.clone(),
+            has_deployers_values: stored.variables.iter().any(|it| it.by_deployer),
         },
         taken,
     ))

@@ -14,7 +14,6 @@ mod existing_data;
 mod exposure;
 mod files;
 mod from_docker;
-mod gained_rights;
 mod image_names;
 mod images;
 mod kept_images;

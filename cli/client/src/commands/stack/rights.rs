@@ -41,7 +41,7 @@ pub(super) fn of_stack(loaded: &Loaded) -> String {
     format!("rights that the stack uses:\n{lines}\n")
 }
 
-pub(super) fn of_service(spec: ServiceSpec) -> Vec<String> {
+fn of_service(spec: ServiceSpec) -> Vec<String> {
     let settings = spec.shoal;
     let task = spec.task_template;
     let ContainerSpec { capability_add, privileges, mounts, .. } = task.container_spec;

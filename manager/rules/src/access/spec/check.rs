@@ -46,6 +46,8 @@ pub(crate) struct Check<'a> {
     pub(super) new_networks: usize,
     /// The leader drops the backups that a preview declares.
     pub(super) is_preview: bool,
+    /// An admin has built or looked up the images of the services.
+    pub(super) takes_any_image: bool,
     /// The place in the files and the object, with which each refusal begins.
     pub(super) place: String,
     pub(super) subject: String,
@@ -78,6 +80,7 @@ impl<'a> Check<'a> {
             declared_networks: BTreeMap::new(),
             new_networks: 0,
             is_preview: state.stack_by_name(stack).is_some_and(|found| found.expiry.is_some()),
+            takes_any_image: false,
             place: String::new(),
             subject: String::new(),
             refusals: Vec::new(),

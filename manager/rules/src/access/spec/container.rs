@@ -144,7 +144,9 @@ impl Check<'_> {
             no_new_privileges: _,
             shm_size_bytes: _,
         } = spec;
-        self.image("Image", image);
+        if !self.takes_any_image {
+            self.image("Image", image);
+        }
         for ImageMount { image, target: _, read_only: _, subpath: _ } in image_mounts {
             self.image("Mounts", image);
         }

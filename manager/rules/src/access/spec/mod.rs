@@ -15,9 +15,11 @@
 //! * `mounts`, `volumes`, `networks`, `secrets`, `routes` and `ports` say what is the stack's to
 //!   use.
 //! * `lock` finds the stacks to which an admin has given more than the list allows.
+//! * `leftovers` holds an admin's version against the list, where deployers have a part in it.
 
 mod check;
 mod container;
+mod leftovers;
 mod lock;
 mod mounts;
 mod neighbours;
@@ -32,5 +34,6 @@ mod version;
 mod volumes;
 
 pub(crate) use check::Check;
+pub(crate) use leftovers::{beyond_deployer, has_deployers, is_locked, privileged};
 pub use lock::locked_stacks;
 pub(crate) use lock::{enterable, is_confined, unlocked};

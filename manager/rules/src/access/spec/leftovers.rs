@@ -1,0 +1,64 @@
+//! What the rules for an admin's deployment need to know, so that nothing which a deployer has left
+//! in the stack gets the admin's rights.
+
+use super::check::{Check, Occasion};
+use super::lock::unlocked;
+use shoal_model::access::{Access, Role};
+use shoal_model::stack::{Item, StackVersion};
+use shoal_model::{IdentityId, ServiceSpec};
+use shoal_store::State;
+
+/// Whether only admins can change the stack.
+pub(crate) fn is_locked(state: &State, stack: &str) -> bool {
+    unlocked(state, stack).is_err()
+}
+
+/// Whether the stack has a deployer, or keeps a version of one.
+pub(crate) fn has_deployers(state: &State, stack: &str) -> bool {
+    let mut versions = state.stack_by_name(stack).into_iter().flat_map(|it| it.versions());
+    versions.any(|version| deployer_of(version).is_some())
+        || state.identities().any(|it| it.access().role_in(Some(stack)) == Some(Role::Deployer))
+}
+
+/// Why the deployer could not deploy `items` itself, apart from the images of their services.
+pub(crate) fn beyond_deployer(
+    state: &State,
+    stack: &str,
+    deployer: Option<IdentityId>,
+    items: &[&Item],
+) -> Option<String> {
+    let access = rights(state, deployer);
+    if access.is_admin() {
+        return None;
+    }
+    let mut check = Check::new(state, &access, stack);
+    check.takes_any_image = true;
+    check.items(items.iter().copied());
+    (!check.refusals.is_empty()).then(|| check.refusals.join("\n"))
+}
+
+/// The services among `items` that would lock the stack, each with its first reason.
+pub(crate) fn privileged<'a>(
+    state: &State,
+    stack: &str,
+    items: &[&'a Item],
+) -> Vec<(&'a ServiceSpec, String)> {
+    let mut check = Check::on(Occasion::Stored, state, stack);
+    check.items(items.iter().copied().filter(|item| item.service().is_none()));
+    let mut found = Vec::new();
+    for service in items.iter().copied().filter_map(Item::service) {
+        check.refusals.clear();
+        check.service(&service.spec);
+        found.extend(check.refusals.first().map(|why| (&service.spec, why.clone())));
+    }
+    found
+}
+
+fn deployer_of(version: &StackVersion) -> Option<IdentityId> {
+    version.author.as_ref()?.deployer
+}
+
+/// An identity that is gone has no rights.
+fn rights(state: &State, id: Option<IdentityId>) -> Access {
+    id.and_then(|id| state.identity(id)).map_or_else(Access::stranger, |it| it.access())
+}

@@ -1,0 +1,155 @@
+//! Who has set each stored value, and the rule that follows from it: an admin's version that takes
+//! a deployer's value is held to that deployer's rights. Nobody reviews a value as a commit is
+//! reviewed.
+
+use crate::{Failure, access, images};
+use shoal_model::IdentityId;
+use shoal_model::cluster::Redacted;
+use shoal_model::control::request::DeployStack;
+use shoal_model::reference::split_tag;
+use shoal_model::rpc::ErrorCode;
+use shoal_model::stack::Item;
+use shoal_model::variables::{Filling, StackVariables, VariableKey};
+use shoal_store::State;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Who has chosen a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Setter {
+    Admin,
+    /// `None`: it may have been any of them.
+    Deployer(Option<IdentityId>),
+}
+
+impl Setter {
+    /// Who has chosen `value`. One that the store does not have for `key`, or no longer, may be
+    /// that of anybody who could change the stack.
+    pub(super) fn of(
+        stored: Option<&StackVariables>,
+        (key, value): &(VariableKey, Option<Redacted<String>>),
+        has_deployers: bool,
+    ) -> Self {
+        match stored.filter(|stored| stored.values.get(key) == Some(value)) {
+            Some(stored) => stored.deployers.get(key).copied().map_or(Self::Admin, Self::Deployer),
+            None if has_deployers => Self::Deployer(None),
+            None => Self::Admin,
+        }
+    }
+
+    pub(super) fn sign(self, draft: &mut StackVariables, key: &VariableKey) {
+        match self {
+            Self::Admin => draft.deployers.remove(key),
+            Self::Deployer(id) => draft.deployers.insert(key.clone(), id),
+        };
+    }
+}
+
+/// The variables of a version that deployers have chosen, each with its deployer.
+pub(super) type Chosen<'a> = BTreeMap<&'a VariableKey, Option<IdentityId>>;
+
+/// Checks an admin's version, which has these `items`.
+pub(super) fn check<'a>(
+    state: &State,
+    request: &'a DeployStack,
+    items: &[&Item],
+) -> Result<Chosen<'a>, Failure> {
+    let stack = request.name.as_str();
+    let mut chosen = Chosen::new();
+    let Some(taken) = request.variables.as_ref().filter(|taken| !taken.used.is_empty()) else {
+        return Ok(chosen);
+    };
+    let is_locked = access::is_locked(state, stack);
+    let has_deployers = !is_locked && access::has_deployers(state, stack);
+    for used in &taken.used {
+        if let Setter::Deployer(id) = Setter::of(state.variables_of(stack), used, has_deployers) {
+            chosen.insert(&used.0, id);
+        }
+    }
+    let is_rollback = request.restores.is_some();
+    // A rollback takes only values that run already, and gives them no route, port or image.
+    if chosen.is_empty() || (is_rollback && is_locked) {
+        return Ok(chosen);
+    }
+    let (excess, way_out) = if is_rollback {
+        let first = access::privileged(state, stack, items).into_iter().next();
+        (first.map(|(_, why)| why), "take the earlier version's with `--restore-secrets`")
+    } else {
+        let mut ids = chosen.values().copied().collect::<BTreeSet<_>>().into_iter();
+        let excess = ids.find_map(|id| access::beyond_deployer(state, stack, id, items));
+        let excess = excess.or_else(|| foreign_image(state, stack, items, &chosen));
+        (excess, "give your own in `.env` or with `shoal env set`")
+    };
+    let Some(excess) = excess else { return Ok(chosen) };
+    let names = Vec::from_iter(chosen.keys().map(ToString::to_string)).join(", ");
+    let text = format!(
+        "a deployer may have chosen {names}, and this version needs more rights than that deployer \
+         has. Review the values with `shoal env accept -p {stack}`, or {way_out}. The deployer \
+         would be told:\n{excess}"
+    );
+    Err(Failure::new(ErrorCode::PermissionDenied, text))
+}
+
+/// An admin runs and overwrites any image that the cluster has, also another stack's.
+fn foreign_image(
+    state: &State,
+    stack: &str,
+    items: &[&Item],
+    chosen: &Chosen<'_>,
+) -> Option<String> {
+    let present = state.services_of_stack(stack);
+    let fillings = items.iter().filter_map(|item| item.fillings()).flatten();
+    fillings.filter(|filling| chooses_repository(filling, chosen)).find_map(|filling| {
+        let mut services = items.iter().filter_map(|item| item.service());
+        let image = &services.find(|it| it.spec.name == filling.service)?.spec.task.container.image;
+        let name = repository(image);
+        let is_known = present.iter().any(|it| repository(&it.spec.task.container.image) == name);
+        let is_allowed = matches!(images::proof(state, stack, name), Ok(None));
+        (!is_known && !is_allowed).then(|| {
+            format!("service `{}`: the stack has no allowance for image `{name}`", filling.service)
+        })
+    })
+}
+
+/// Whether a deployer's value is more of an image's name than its tag or its digest.
+fn chooses_repository(filling: &Filling, chosen: &Chosen<'_>) -> bool {
+    if filling.path != ["image"] {
+        return false;
+    }
+    let end = repository(&filling.text()).len();
+    let mut start = 0;
+    filling.pieces.iter().any(|piece| {
+        let is_in_name = start < end;
+        start += piece.text.0.len();
+        is_in_name && piece.variable.as_ref().is_some_and(|key| chosen.contains_key(key))
+    })
+}
+
+fn repository(image: &str) -> &str {
+    split_tag(image.split('@').next().unwrap_or_default()).0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::variables::TextPiece;
+
+    #[test]
+    fn a_tag_is_the_only_part_of_an_image_that_needs_no_look() {
+        let key = VariableKey::default();
+        for (before, value, expected) in [
+            ("shop:", "2", false),
+            ("host:5000/shop@", "sha256:ab", false),
+            ("", "bank:2", true),
+            ("shop", "-admin", true),
+            ("host:", "5000/bank", true),
+        ] {
+            let pieces = [(before, None), (value, Some(key.clone()))].map(|(text, variable)| {
+                let text = Redacted(text.to_owned());
+                TextPiece { text, variable, placeholder: String::new(), is_stored: true }
+            });
+            let path = vec!["image".to_owned()];
+            let filling = Filling { service: String::new(), path, pieces: pieces.into() };
+            assert_eq!(chooses_repository(&filling, &[(&key, None)].into()), expected, "{value}");
+        }
+    }
+}
