@@ -29,6 +29,7 @@ use shoal_rules::host_paths::admission::{self, PathPlan};
 use shoal_rules::judge::canary_health;
 use shoal_rules::path_reports::PathAnswers;
 use shoal_rules::project_copies::review::Review;
+use shoal_rules::project_copies::rights;
 use shoal_rules::requests::service::is_writer;
 use shoal_rules::requests::stack::{
     abort, all_items, check_name, committed, creations, earlier, find, last_good, numbered,
@@ -82,9 +83,13 @@ impl Handler for GetStack {
             }
         }
         let lost = earlier(stack).filter(|version| check_images(&call, version).is_err());
+        let mut versions: Vec<_> = earlier(stack).chain([&stack.current]).cloned().collect();
+        if call.context.gate.is_none() {
+            access::drop_void_stamps(call.state, &stack.name, &mut versions);
+        }
         Ok(StackView {
             without_images: lost.map(|version| version.number).collect(),
-            versions: earlier(stack).chain([&stack.current]).cloned().collect(),
+            versions,
             members,
             pruned: stack.deployment.pruned.clone(),
             error: stack.deployment.error.clone(),
@@ -373,6 +378,8 @@ fn admitted<'a>(
     let steps = steps(context, state, request)?;
     if let Some(gate) = &context.gate {
         gate.admit_version(state, steps.name, &steps.items, steps.preview.is_some())?;
+    } else {
+        rights::check(state, request, &steps.items)?;
     }
     Ok(steps)
 }

@@ -104,6 +104,8 @@ has 'Nothing has changed' ann deploy
 has 'a new build of shop-web' ann deploy --plan -c compose.yaml -c <(echo 'services: {web: {privileged: true}}')
 refused 'builds of deployers' ann deploy -c compose.yaml -c <(echo 'services: {web: {image: stack.invalid/shop/shop-web}}')
 has 'A deployer has built' ann deploy --plan
+shoal token rm ci
+has 'a new build of shop-web' ann deploy --plan
 has 'From version 1 to 2' ann stack diff 1 2
 ann rollback
 is one ann svc exec web cat /www/index.html

@@ -79,6 +79,12 @@ END
     has '(1 file, 4B), changed' shoal deploy --allow-read ..
     is "$one" files_of shop_web
 
+    # A copy that a deployer could write gets no more rights.
+    sed 's|web: {|&cap_add: [SYS_ADMIN], |' compose.yaml >mighty.yaml
+    refused 'deployers could write to the project files at `/etc/app.conf`' shoal deploy --allow-read .. -c mighty.yaml
+    sed -i 's|:/etc/app.conf|&:ro|' mighty.yaml
+    shoal deploy --plan --allow-read .. -c mighty.yaml
+
     refused 'use `shoal stack deploy`' docker stack deploy --resolve-image never -c compose.yaml shop
     is "$cdn" task_of shop_cdn
 

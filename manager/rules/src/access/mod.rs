@@ -35,8 +35,10 @@ pub use gate::Gate;
 pub use later::Later;
 pub(crate) use objects::refuse_shared_secret;
 pub use sight::Sight;
-pub use spec::locked_stacks;
-pub(crate) use spec::{beyond_deployer, has_deployers, is_confined, is_locked, privileged};
+pub(crate) use spec::{
+    beyond_deployer, has_deployers, is_confined, is_locked, is_privileged, privileged,
+};
+pub use spec::{drop_void_stamps, locked_stacks};
 pub(crate) use stacks::no_versions;
 pub use texts::{concerns, worded_for};
 pub use views::certificate;

@@ -7,6 +7,8 @@ use shoal_model::access::{Access, Role};
 use shoal_model::stack::{Item, StackVersion};
 use shoal_model::{IdentityId, ServiceSpec};
 use shoal_store::State;
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 
 /// Whether only admins can change the stack.
 pub(crate) fn is_locked(state: &State, stack: &str) -> bool {
@@ -52,6 +54,32 @@ pub(crate) fn privileged<'a>(
         found.extend(check.refusals.first().map(|why| (&service.spec, why.clone())));
     }
     found
+}
+
+/// Whether a stored spec locks the stack.
+pub(crate) fn is_privileged(state: &State, stack: &str, spec: &ServiceSpec) -> bool {
+    let mut check = Check::on(Occasion::Stored, state, stack);
+    check.service(spec);
+    !check.refusals.is_empty()
+}
+
+/// A stamp is a deployer's word that an image was built from certain sources. It counts only while
+/// that deployer could deploy any image anyway. Without it, an admin's client builds again.
+pub fn drop_void_stamps(state: &State, stack: &str, versions: &mut [StackVersion]) {
+    let is_closed = LazyCell::new(|| is_locked(state, stack));
+    let is_void =
+        |id| rights(state, Some(id)).role_in(Some(stack)) < Some(Role::Deployer) || *is_closed;
+    let mut seen = BTreeSet::new();
+    let mut void = BTreeSet::new();
+    for version in versions {
+        // Later versions only repeat the stamps of the images that they keep.
+        for stamp in &version.release.stamps {
+            if seen.insert(stamp.clone()) && deployer_of(version).is_some_and(is_void) {
+                void.insert(stamp.clone());
+            }
+        }
+        version.release.stamps.retain(|stamp| !void.contains(stamp));
+    }
 }
 
 fn deployer_of(version: &StackVersion) -> Option<IdentityId> {

@@ -34,6 +34,7 @@ mod version;
 mod volumes;
 
 pub(crate) use check::Check;
-pub(crate) use leftovers::{beyond_deployer, has_deployers, is_locked, privileged};
+pub use leftovers::drop_void_stamps;
+pub(crate) use leftovers::{beyond_deployer, has_deployers, is_locked, is_privileged, privileged};
 pub use lock::locked_stacks;
 pub(crate) use lock::{enterable, is_confined, unlocked};
