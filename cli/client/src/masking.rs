@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const DISTINCT_BYTES_MIN: usize = 8;
 /// The same for a value that mixes letters with other characters.
 const MIXED_BYTES_MIN: usize = 5;
+/// The same for a whole word in a task's log. Hiding a shorter one would only show what it is.
+const WORD_BYTES_MIN: usize = 3;
 const SEPARATORS: [char; 8] = [' ', '\t', '"', '\'', '\\', ',', ':', '='];
 /// Stands for a value of which it is not known how variables have made it.
 const HIDDEN: &str = "(hidden)";
@@ -54,6 +56,11 @@ pub(crate) fn lifted<T>(print: impl FnOnce() -> T) -> T {
 /// The text as the installed mask shows it.
 pub(crate) fn text(text: &str) -> String {
     INSTALLED.lock().as_ref().map_or_else(|| text.to_owned(), |mask| mask.text(text))
+}
+
+/// A task's log as the installed mask shows it.
+pub(crate) fn log(text: &str) -> String {
+    INSTALLED.lock().as_ref().map_or_else(|| text.to_owned(), |mask| mask.log(text))
 }
 
 /// The change as the installed mask shows it.
@@ -125,6 +132,13 @@ impl Mask {
         })
     }
 
+    /// A program may print any value that it has got, so short ones are hidden too.
+    fn log(&self, text: &str) -> String {
+        self.replace(text, &self.values, |before, value, after| {
+            is_distinct(value) || (value.len() >= WORD_BYTES_MIN && is_word(before, value, after))
+        })
+    }
+
     /// Hides the values in a resolved file that has no template, by the keys that have variables
     /// in other versions.
     pub(crate) fn file(&self, text: &str) -> String {
@@ -169,10 +183,6 @@ impl Mask {
     fn setting(&self, value: &Value) -> Value {
         match value {
             Value::String(text) => {
-                let is_word = |before: &str, _: &str, after: &str| {
-                    !before.ends_with(char::is_alphanumeric)
-                        && !after.starts_with(char::is_alphanumeric)
-                };
                 self.replace(&self.text(text), &self.in_settings, is_word).into()
             }
             Value::Array(items) => Value::Array(items.iter().map(|it| self.setting(it)).collect()),
@@ -219,6 +229,10 @@ fn add_value(names: &mut Names, value: &str, name: &str) {
     }
 }
 
+fn is_word(before: &str, _value: &str, after: &str) -> bool {
+    !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
+}
+
 fn is_distinct(value: &str) -> bool {
     let is_mixed = value.contains(char::is_alphabetic) && !value.chars().all(char::is_alphabetic);
     value.len() >= if is_mixed { MIXED_BYTES_MIN } else { DISTINCT_BYTES_MIN }
@@ -229,6 +243,17 @@ mod tests {
     use super::*;
     use serde_json::json;
     use shoal_wire::v1::variables::VariableKey;
+
+    #[test]
+    fn a_log_loses_a_short_value_where_that_is_a_word() {
+        for (value, text, expected) in [
+            ("4711", "pin=4711, pid 14711", "pin=${A}, pid 14711"),
+            ("secret", "pg://u:secret@db has no secrets", "pg://u:${A}@db has no secrets"),
+            ("1", "exit 1", "exit 1"),
+        ] {
+            assert_eq!(mask("environment.X", value).log(text), expected);
+        }
+    }
 
     #[test]
     fn a_text_loses_its_values_and_keeps_its_names_and_numbers() {

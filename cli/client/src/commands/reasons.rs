@@ -6,6 +6,7 @@ use crate::commands::explain::{self, Explanation, Paragraph, TaskExplanation, ha
 use crate::commands::logs;
 use crate::error::Result;
 use crate::escaping::plain_output;
+use crate::masking;
 use crate::render::human;
 use futures_util::StreamExt;
 use shoal_model::Timestamp;
@@ -205,7 +206,8 @@ async fn read_log(client: &Client, task_id: &str, tty: bool, log: &mut Vec<u8>) 
 }
 
 fn with_log(text: &str, log: &str) -> String {
-    let log = plain_output(log);
+    // A value that was cut short would no longer be recognised.
+    let log = masking::log(&plain_output(log));
     let lines = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES_MAX));
     let quoted: String =
         lines.map(|line| format!("  | {}\n", human::ellipsis(line, LOG_LINE_CHARS_MAX))).collect();
