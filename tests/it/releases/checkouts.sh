@@ -59,6 +59,7 @@ SHOAL_TARGET=staging has 'Stack trial on' ann deploy --plan
 refused 'use --target staging' ann rollback staging
 refused 'would overwrite `production`' ann deploy -c compose.yaml -c <(echo 'x-targets: {staging: {stack: shop}}')
 refused 'only letters' ann deploy -c <(printf '%s\n' 'x-targets: {"a\e[2K": {}}')
+refused 'is not in the project' ann deploy -c compose.yaml -c <(echo 'x-targets: {production: {env_file: ../said}}')
 refused 'none of your contexts' ann deploy --target foreign
 for user in ann bob; do ann context create $user --docker host=ssh://$user@stranger.test; done
 refused 'the contexts ann, bob all lead' ann deploy --target foreign
@@ -104,6 +105,9 @@ has 'Nothing has changed' ann deploy
 has 'a new build of shop-web' ann deploy --plan -c compose.yaml -c <(echo 'services: {web: {privileged: true}}')
 refused 'builds of deployers' ann deploy -c compose.yaml -c <(echo 'services: {web: {image: stack.invalid/shop/shop-web}}')
 has 'A deployer has built' ann deploy --plan
+# The job's values raise no question where nothing needs an admin. Its images count until it is gone.
+as ci shoal env set MODE=fast
+has 'a new build of shop-web' ann deploy --plan -c compose.yaml -c <(echo 'services: {web: {environment: [MODE]}}')
 shoal token rm ci
 has 'a new build of shop-web' ann deploy --plan
 has 'From version 1 to 2' ann stack diff 1 2

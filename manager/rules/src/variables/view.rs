@@ -114,3 +114,23 @@ fn states(stored: &StackVariables, current: &[&Filling]) -> Vec<VariableState> {
     });
     all.collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::cluster::Redacted;
+    use shoal_model::variables::TextPiece;
+
+    #[test]
+    fn a_value_that_one_service_lacks_is_pending() {
+        let mut stored = record::empty("shop", 1);
+        stored.values.insert(VariableKey::default(), Some(Redacted("new".to_owned())));
+        let [old, new] = ["old", "new"].map(|text| {
+            let (text, variable) = (Redacted(text.to_owned()), Some(VariableKey::default()));
+            let piece = TextPiece { text, variable, placeholder: String::new(), is_stored: true };
+            Filling { service: String::new(), path: Vec::new(), pieces: vec![piece] }
+        });
+        assert_eq!(states(&stored, &[&old, &new]), [VariableState::Pending]);
+        assert_eq!(states(&stored, &[&new, &new]), [VariableState::Deployed]);
+    }
+}

@@ -89,6 +89,15 @@ for path in ./.env.production ./.git/config .; do
 done
 dan env set CONF=./compose.yaml
 has 'path ./compose.yaml' shoal deploy --plan -c compose.yaml -c bind.yaml
+cp compose.yaml private.yaml
+dan env set COMPOSE_FILE=private.yaml
+refused 'names a file that git does not track' shoal deploy
+dan env rm COMPOSE_FILE
+ln -s ../owner link
+for path in .env.production link/.env; do
+    dan env set CONF=$path
+    refused "CONF can't choose what is read" shoal deploy -c compose.yaml -c - <<<'services: {web: {env_file: "${CONF}"}}'
+done
 
 # The owner's files replace what is stored, and the environment wins without being stored.
 cd ../owner
@@ -122,6 +131,11 @@ refused 'only an admin' dan env accept
 refused 'MODE=hush-one' shoal env accept <<<n
 is deployer shoal env ls --format '{{.SetBy}}'
 shoal env accept <<<y
+# No value blanks out a word of what an admin reviews, and one that is unused hides nothing.
+dan env set SPARE=Variables
+MODE=/usr/share has 'mounts /usr/share of its node' with 'volumes: ["/usr/share:/s:ro"]' --plan
+got_has 'Variables that change'
+dan env rm SPARE
 with 'cap_add: [SYS_ADMIN]'
 
 # Nor does a rollback carry such a value into a version with more rights.
