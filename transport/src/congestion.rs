@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 /// A connection that has not filled its window for this long no longer knows how wide its link is.
 const WIDTH_KNOWN_FOR: Duration = Duration::from_secs(1);
 
-/// It then keeps at most this many times its lowest ceiling: enough packets for the peer to
+/// It then keeps at most this many times its first ceiling: enough packets for the peer to
 /// acknowledge them at once.
-const AFTER_PAUSE_FACTOR: u64 = 3;
+const AFTER_PAUSE_FACTOR: u64 = 2;
 
 /// The bounds of a connection's congestion window.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +30,8 @@ pub struct WindowBounds {
     pub queue_max: Duration,
     /// A queue does not bring the window below this, because others may have filled it.
     pub packets_min: u16,
+    /// The ceiling of a new connection. The large packets that search for the MTU must fit.
+    pub packets_at_first: u16,
 }
 
 /// Makes the controller of each connection.
@@ -57,17 +59,16 @@ struct Bounded {
 
 impl Bounded {
     fn new(cubic: Box<dyn Controller>, bounds: WindowBounds, now: Instant, mtu: u16) -> Self {
-        // The added half leaves room for the large packets that search for the MTU.
-        let ceiling_bytes = u64::from(bounds.packets_min) * u64::from(mtu) * 3 / 2;
+        let ceiling_bytes = u64::from(bounds.packets_at_first) * u64::from(mtu);
         Self { cubic, bounds, round_trip: Duration::ZERO, ceiling_bytes, filled_at: now, mtu }
     }
 
     fn ceiling(&self) -> u64 {
-        self.ceiling_bytes.max(self.lowest_ceiling())
+        self.ceiling_bytes.max(self.bytes_of(self.bounds.packets_min))
     }
 
-    fn lowest_ceiling(&self) -> u64 {
-        u64::from(self.bounds.packets_min) * u64::from(self.mtu)
+    fn bytes_of(&self, packets: u16) -> u64 {
+        u64::from(packets) * u64::from(self.mtu)
     }
 
     /// Takes the acknowledgement of a packet. A whole window of late ones halves the ceiling, and
@@ -82,7 +83,8 @@ impl Bounded {
         if is_filled {
             self.filled_at = now;
         } else if now > self.filled_at + WIDTH_KNOWN_FOR {
-            self.ceiling_bytes = self.ceiling_bytes.min(self.lowest_ceiling() * AFTER_PAUSE_FACTOR);
+            let kept = self.bytes_of(self.bounds.packets_at_first) * AFTER_PAUSE_FACTOR;
+            self.ceiling_bytes = self.ceiling_bytes.min(kept);
         }
     }
 }
@@ -147,7 +149,8 @@ mod tests {
         config.initial_window(64_000);
         let cubic = Arc::new(config).build(start, 1_200);
         let queue_max = Duration::from_millis(100);
-        let bounds = WindowBounds { bytes_per_second_min, queue_max, packets_min: 4 };
+        let bounds =
+            WindowBounds { bytes_per_second_min, queue_max, packets_min: 4, packets_at_first: 6 };
         let round_trip = Duration::from_millis(round_trip_ms);
         (Bounded { round_trip, ..Bounded::new(cubic, bounds, start, 1_200) }, start)
     }

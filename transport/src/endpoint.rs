@@ -56,11 +56,12 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 const INITIAL_CONGESTION_WINDOW_BYTES: u64 = 64 << 10;
 
 /// At the lowest rate, the largest secret arrives in four seconds. The queue is shorter than Raft's
-/// election timeout.
+/// election timeout, even if the smallest windows to two followers share 256 kbit/s.
 const CONTROL_WINDOW: WindowBounds = WindowBounds {
     bytes_per_second_min: 128 << 10,
     queue_max: Duration::from_millis(100),
-    packets_min: 4,
+    packets_min: 3,
+    packets_at_first: 6,
 };
 
 /// A transfer accepts a longer queue, so that it still gets its share beside other programs.
@@ -68,6 +69,7 @@ const BULK_WINDOW: WindowBounds = WindowBounds {
     bytes_per_second_min: 0,
     queue_max: Duration::from_millis(400),
     packets_min: 16,
+    packets_at_first: 24,
 };
 
 /// Largest packets that are tried, for networks with jumbo frames and for the loopback interface:
@@ -166,6 +168,8 @@ impl EndpointOptions {
     pub fn outgoing() -> Self {
         Self {
             packet_bytes_max: PACKET_BYTES_MIN,
+            // The packets are smaller, and only the connection to the leader carries much.
+            window: WindowBounds { packets_min: 4, ..CONTROL_WINDOW },
             // The search for the leader leaves a connection to every manager.
             unused_max: Duration::from_secs(5),
             keeps_managers: false,

@@ -211,6 +211,18 @@ impl RpcStream {
         self.sender.send(value).await
     }
 
+    /// As [`RpcSender::send_within`].
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub async fn send_within<T: Serialize + Sync + ?Sized>(
+        &mut self,
+        patience: Duration,
+        value: &T,
+    ) -> Result<Duration, StreamError> {
+        self.sender.send_within(patience, value).await
+    }
+
     /// Receives one frame; `None` at the end of the stream. Cancel-safe. Sends the header first if
     /// no frame has been sent yet.
     ///

@@ -2,6 +2,7 @@
 //! second, so single failures are not logged. Also remembers what each member has acknowledged, to
 //! notice a log that goes back.
 
+use super::backlog::Backlog;
 use super::types::{LogId, Vote};
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::RaftNodeId;
@@ -26,6 +27,7 @@ pub(crate) struct Contacts {
     /// When a part of a long message of the leader last arrived.
     part_arrived_at: Arc<Mutex<Option<Instant>>>,
     acknowledged: Arc<Mutex<BTreeMap<RaftNodeId, Acknowledged>>>,
+    pub(crate) backlog: Backlog,
 }
 
 /// The last entry that a member has reported as durable.

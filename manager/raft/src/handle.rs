@@ -1,5 +1,6 @@
 //! The handle of one Raft member: start, propose, read, shut down.
 
+use super::backlog::Backlog;
 use super::commands::Commands;
 use super::contact::Contacts;
 use super::error::{StartError, chain};
@@ -38,6 +39,7 @@ use shoal_spawn::AbortOnDropHandle;
 use shoal_store::bounds::COMMAND_BYTES_MAX;
 use shoal_store::consensus::{Leadership, ProposeError, WallClock};
 use shoal_store::{State, Store};
+use shoal_transport::limits::travel_time;
 use shoal_transport::{Peer, RpcStream};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -151,8 +153,7 @@ impl RaftHandle {
         let syncs = writer.syncs.clone();
         let log = LogStore::new(image, writer);
         let network = new_network(&options, files.clone());
-        let book = network.book.clone();
-        let contacts = network.contacts.clone();
+        let (book, contacts) = (network.book.clone(), network.contacts.clone());
         let started = start_library(&executor, config, network, log.clone(), applier).await;
         let raft = started.map_err(|err| StartError::Raft {
             raft_id: options.raft_id,
@@ -171,6 +172,7 @@ impl RaftHandle {
             node_id: options.node_id,
             timing: options.timing,
             book,
+            backlog: contacts.backlog.clone(),
             stop: stop.clone(),
             snapshot_interval: Arc::clone(&snapshot_interval),
             entries_kept: Arc::clone(&entries_kept),
@@ -495,12 +497,27 @@ impl RaftHandle {
 
     /// Whether a request that has waited since `started` should go on waiting for the leader's
     /// lease. Far from the other members, the lease lapses between two answers although the
-    /// majority is there.
+    /// majority is there. Behind large entries it may not return until they have arrived.
     fn may_get_lease(&self, started: Instant) -> bool {
         let timing = self.inner.timing;
         let silence = leadership::majority_silence(&self.metrics());
-        let has_majority = silence.is_some_and(|silence| silence < timing.silence_max());
-        started.elapsed() < if has_majority { timing.give_up } else { timing.election_max }
+        let wait = if silence.is_none_or(|silence| silence >= self.silence_max()) {
+            timing.election_max
+        } else if self.backlog().is_empty() {
+            timing.give_up
+        } else {
+            travel_time(COMMAND_BYTES_MAX)
+        };
+        started.elapsed() < wait
+    }
+
+    fn backlog(&self) -> &Backlog {
+        &self.inner.server.contacts.backlog
+    }
+
+    /// The silence after which a request no longer counts on the majority.
+    fn silence_max(&self) -> Duration {
+        self.inner.timing.silence_max() + self.backlog().delay()
     }
 
     /// Waits for an answer, but not for longer than there is hope for one.
@@ -515,7 +532,7 @@ impl RaftHandle {
                 return Ok(answer);
             }
             let metrics = self.metrics();
-            let grace = self.inner.timing.give_up;
+            let grace = self.inner.timing.give_up + self.backlog().delay();
             let lost = !leadership::is_alone(&metrics)
                 && leadership::quorum_age(&metrics).is_none_or(|age| age > grace);
             if lost && sent.elapsed() > grace {
@@ -618,10 +635,10 @@ impl RaftHandle {
         loop {
             // A round takes up to two round trips, because it waits for the heartbeat that is under
             // way.
-            let round = LinearizerOption::from(ReadPolicy::ReadIndex)
-                .with_wait_timeout(self.inner.timing.silence_max());
+            let round =
+                LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(self.silence_max());
             let read = self.inner.raft.ensure_linearizable(round);
-            let grace = self.inner.timing.give_up;
+            let grace = self.inner.timing.give_up + self.backlog().delay();
             let answer = timeout(grace, read).await.map_err(|_| self.no_quorum())?;
             let retry = match answer {
                 Ok(_) => return Ok(()),

@@ -2,6 +2,7 @@
 //! stopped.
 
 use super::Raft;
+use super::backlog::Backlog;
 use super::log_store::LogStore;
 use super::network::AddressBook;
 use super::options::{
@@ -70,6 +71,7 @@ pub(crate) struct Watcher {
     pub(crate) node_id: NodeId,
     pub(crate) timing: Timing,
     pub(crate) book: AddressBook,
+    pub(crate) backlog: Backlog,
     pub(crate) roster: Arc<Roster>,
     pub(crate) stop: StopCause,
     pub(crate) snapshot_interval: Arc<AtomicU64>,
@@ -135,6 +137,8 @@ impl Watcher {
         let rest = lease_left
             .filter(|left| !left.is_zero())
             .map_or(REST_MAX, |lease_left| lease_left.min(REST_MAX));
+        // A backlog ends without a signal.
+        let rest = if self.backlog.is_empty() { rest } else { rest.min(LOOK_EVERY) };
         drop(timeout(rest, grown).await);
     }
 
@@ -180,8 +184,8 @@ impl Watcher {
             let leader = metrics.current_leader.filter(|id| *id != metrics.id);
             return follower(leader.and_then(|id| peer_of(metrics, id)));
         }
-        let has_quorum =
-            majority_silence(metrics).is_some_and(|age| age < self.timing.step_down_after());
+        let patience = self.timing.step_down_after() + self.backlog.delay();
+        let has_quorum = majority_silence(metrics).is_some_and(|age| age < patience);
         // Entries committed before this term are applied once an entry of this term is.
         let own_term_applied = metrics.last_applied.is_some_and(|id| {
             id.leader_id.term == metrics.current_term && id.leader_id.node_id == metrics.id

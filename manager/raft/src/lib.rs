@@ -8,6 +8,7 @@
 //! * `log_store`, `writer`, `journal` and `segment` keep the log on disk, and `crypt` encrypts it.
 //! * `state_machine` applies entries to the store, and `snapshot` has the files of snapshots.
 //! * `network` sends messages, `server` answers them, and `roster` decides whose are accepted.
+//! * `backlog` knows when large entries make answers late.
 //! * `runtime` has the thread that all of this runs on.
 //!
 //! # Invariants
@@ -21,6 +22,7 @@
 //!   [`RaftOptions`], except for keys and salts on disk.
 #![forbid(unsafe_code)]
 
+mod backlog;
 mod commands;
 mod contact;
 mod crypt;

@@ -8,6 +8,7 @@
 //! and its election timeout as deadlines, but a round trip may be longer than those, and the
 //! library takes late answers too.
 
+use super::backlog::Transfer;
 use super::contact::Contacts;
 use super::options::Timing;
 use super::state_machine::{Files, SnapshotFile};
@@ -163,7 +164,7 @@ impl PeerClient {
                 }
             }
         };
-        let limit = timing.answer_deadline();
+        let limit = timing.answer_deadline() + self.network.contacts.backlog.delay();
         let answer = timeout(limit, first_answer).await;
         let answer = answer.unwrap_or_else(|_| Err(timed_out("a heartbeat", limit)));
         let (result, stream) =
@@ -405,6 +406,7 @@ struct Sent {
     vote: Vote,
     /// The bytes of its commands.
     bytes: usize,
+    transfer: Option<Transfer>,
     /// The answers for the requests that were held back before it.
     covered: Vec<Option<LogId>>,
 }
@@ -501,10 +503,11 @@ where
         }
     }
 
-    /// The time for entries of this size. The copies for all members share the leader's link.
+    /// The time for entries of this size. The copies for all members share the leader's link, and
+    /// one more share is left for its other traffic.
     fn limit_for(&self, bytes: usize) -> Duration {
-        let copies = self.client.network.book.count().saturating_sub(1).max(1);
-        self.limit + travel_time(bytes * copies)
+        let shares = self.client.network.book.count().max(1);
+        self.limit + travel_time(bytes * shares)
     }
 
     /// Sends a request, or holds it back if it only carries the commit index, which the next one
@@ -549,11 +552,12 @@ where
                 stream.insert(opened)
             }
         };
+        let transfer = self.client.network.contacts.backlog.begin(bytes_ahead + bytes);
         timeout(limit, sender.send(&request))
             .await
             .map_err(|_| timed_out("sending entries", limit))?
             .map_err(unreachable)?;
-        self.under_way.push_back(Sent { at: Instant::now(), vote, bytes, covered });
+        self.under_way.push_back(Sent { at: Instant::now(), vote, bytes, transfer, covered });
         Ok(())
     }
 
@@ -565,6 +569,9 @@ where
         self.answered_at = Instant::now();
         let mut answer = append_result(reply?)?;
         if let Some(sent) = &answered {
+            if let Some(transfer) = &sent.transfer {
+                transfer.arrived();
+            }
             answer = self.client.screen(answer, sent.vote, sent.at).await?;
         }
         Ok(answer.map(|matching| {

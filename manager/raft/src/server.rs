@@ -202,7 +202,7 @@ impl Server {
     /// by the leader's lease alone, which lapses on a long or narrow link.
     fn has_leader(&self) -> bool {
         let silence = majority_silence(&self.raft.metrics().borrow_watched());
-        silence.is_some_and(|silence| silence < STEP_DOWN_PATIENCE)
+        silence.is_some_and(|silence| silence < STEP_DOWN_PATIENCE + self.contacts.backlog.delay())
             || self.contacts.is_leader_sending()
     }
 

@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// How long a request waits for a leader before it fails.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long the leader may take for the first frame of an answer.
+/// How long the leader may take for the first frame of its answer to a short request.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The pause between two attempts while no new leader is known.
@@ -242,13 +242,16 @@ impl ControlApi {
             sentence: None,
         })?;
         let first = async {
-            stream.send(request).await?;
+            let travel = stream.send_within(ANSWER_WAIT_MAX, request).await?;
             stream.finish().await?;
-            stream.recv::<Result<ControlResponse, RpcError>>().await
+            // The content travels to the leader, and from there to each of the others.
+            let trips = u32::try_from(self.context.consensus.members().len()).unwrap_or(1);
+            let answer = stream.recv::<Result<ControlResponse, RpcError>>();
+            Ok::<_, StreamError>(timeout(ANSWER_WAIT_MAX + travel * trips, answer).await)
         };
         let deposed = leadership.wait_for(|now| !is_led_by(now, leader));
         let received = tokio::select! {
-            received = timeout(ANSWER_WAIT_MAX, first) => received,
+            received = first => received.map_err(|err| lost(&err))?,
             _ = deposed => return Err(unknown("the leader changed while the request was under way")),
         };
         match received {
@@ -289,7 +292,7 @@ pub(super) const fn is_of_any_node(request: &ControlRequest) -> bool {
 }
 
 fn remote(first: ControlResponse, stream: RpcStream) -> Answer {
-    Answer::Remote { next: Some(first), stream }
+    Answer::Remote { next: Some(first), stream: Box::new(stream) }
 }
 
 fn is_led_by(now: &Leadership, leader: &ManagerPeer) -> bool {

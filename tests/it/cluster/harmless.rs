@@ -27,7 +27,7 @@ mod long {
     use super::*;
 
     #[test]
-    fn root_a_large_entry_on_a_narrow_link_starts_no_election_and_fences_nothing() {
+    fn root_a_large_entry_on_a_narrow_link_fails_no_request_and_ends_no_session() {
         story(3, 0, "large_entry");
     }
 }

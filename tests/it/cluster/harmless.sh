@@ -59,6 +59,7 @@ outages() {
 }
 
 upsets() { cat "$HOSTS"/*/daemon.log | grep -E 'leadership changed|node is down|session (opened|ended)'; }
+has_sent() { [ "$(in_net manager1 tc -s qdisc show dev eth0 | awk '/Sent/ { print $2 }')" -gt "$1" ]; }
 has_config() { docker exec "$(containers reader)" cat /big | cmp - big; }
 
 # Starts a fenced task on a node. Then all that the leader sends passes a link of 256 kbit/s, whose queue holds half a minute.
@@ -73,11 +74,15 @@ narrow_down() {
 
 large_entry() {
     narrow_down manager2
-    # The followers answer too late for requests while the entry is on its way, but it is stored.
-    docker config create big big || true
-    soon_seconds=120 soon docker config inspect big
+    on manager2 docker config create big big &
+    local creation=$!
+    # A read passes the entry, and a write waits behind it.
+    soon has_sent 100000
+    is 1/1 replicas db
+    echo small | docker config create small -
+    wait $creation
+    upsets | diff upsets.before - >&2
     is "$db" on manager2 containers db
-    no_match -E 'node is down|term: 2' "$HOSTS"/*/daemon.log
 }
 
 narrow_link() {
