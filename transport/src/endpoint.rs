@@ -126,7 +126,8 @@ pub struct EndpointOptions {
     /// Both ends of a connection search for the largest packet that gets through, up to this size
     /// in bytes.
     pub packet_bytes_max: u16,
-    /// Maximum bytes in flight on one stream.
+    /// Maximum bytes in flight on one stream. Where heartbeats share the connection, its window
+    /// must be several times this, or a long message would leave no room for them.
     pub stream_window_bytes: u32,
     pub window: WindowBounds,
     /// For a manager's connection. Its window also applies to the answers to this node's own calls.
@@ -154,10 +155,10 @@ impl EndpointOptions {
             unused_max: Duration::from_secs(60),
             keeps_managers: true,
             packet_bytes_max: PACKET_BYTES_MAX,
-            stream_window_bytes: 4 << 20,
+            stream_window_bytes: 1 << 20,
             window: CONTROL_WINDOW,
             manager: PeerLimits { streams_max: 4096, window_bytes: 64 << 20 },
-            worker: PeerLimits { streams_max: 64, window_bytes: 1 << 20 },
+            worker: PeerLimits { streams_max: 64, window_bytes: 4 << 20 },
             reset_secret: None,
         }
     }
@@ -170,6 +171,7 @@ impl EndpointOptions {
             packet_bytes_max: PACKET_BYTES_MIN,
             // The packets are smaller, and only the connection to the leader carries much.
             window: WindowBounds { packets_min: 4, ..CONTROL_WINDOW },
+            stream_window_bytes: 4 << 20,
             // The search for the leader leaves a connection to every manager.
             unused_max: Duration::from_secs(5),
             keeps_managers: false,

@@ -56,8 +56,6 @@ const DRAIN_PERIOD: Duration = Duration::from_millis(50);
 pub(crate) enum FeedError {
     #[error("the network feed stream failed")]
     Stream(#[from] StreamError),
-    #[error("the manager did not accept a message in time")]
-    Stuck,
     #[error("the manager ended the network feed")]
     Ended,
     #[error("the first update of a network feed was not complete")]
@@ -296,10 +294,8 @@ struct OpenFeed<'a> {
 
 impl OpenFeed<'_> {
     async fn send(&mut self, request: &NetFeedRequest) -> Result<(), FeedError> {
-        tokio::time::timeout(SEND_TIMEOUT, self.sender.send(request))
-            .await
-            .map_err(|_| FeedError::Stuck)?
-            .map_err(FeedError::Stream)
+        self.sender.send_within(SEND_TIMEOUT, request).await?;
+        Ok(())
     }
 
     async fn take(&mut self, message: NetFeedMessage) -> Result<(), FeedError> {

@@ -95,6 +95,24 @@ async fn a_worker_has_one_budget_for_all_of_its_connections() {
 }
 
 #[tokio::test]
+async fn a_heartbeat_passes_the_long_messages_of_its_worker() {
+    let manager = Manager::start();
+    manager.handler.stalls_feeds.store(true, std::sync::atomic::Ordering::SeqCst);
+    let caller = client(Some(manager.cluster.identity(20, NodeRole::Worker)));
+    let message = vec![0; WORKER_FRAME_BYTES_MAX];
+    let mut uploads = Vec::new();
+    for _ in 0..3 {
+        ask(&caller, manager.addr, Method::ProlongLease).await.unwrap();
+        let stream = caller.open(manager.addr, Expect::AnyManager, Method::VolumeFeed).await;
+        let (read, mut write) = stream.unwrap().into_bytes().await.unwrap();
+        // One write takes all the room that the windows give it.
+        assert!(write.write(&message).await.unwrap() < message.len());
+        uploads.push((read, write));
+    }
+    ask(&caller, manager.addr, Method::ProlongLease).await.unwrap();
+}
+
+#[tokio::test]
 async fn certificates_of_another_cluster_are_refused() {
     let manager = Manager::start();
     let outsider = Cluster::new(2).identity(20, NodeRole::Manager);

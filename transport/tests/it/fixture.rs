@@ -15,7 +15,7 @@ use shoal_transport::{
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
@@ -69,6 +69,7 @@ pub(crate) struct Handler {
     /// Those of every caller.
     pub(crate) rights: watch::Sender<Access>,
     pub(crate) slowdown: AtomicU32,
+    pub(crate) stalls_feeds: AtomicBool,
 }
 
 impl Handler {
@@ -123,6 +124,10 @@ impl RpcHandler for Handler {
                         return;
                     }
                 }
+            }
+            // The request is never read, as if it were still on a narrow link.
+            Method::VolumeFeed if self.stalls_feeds.load(Ordering::SeqCst) => {
+                std::future::pending().await
             }
             _ => {
                 let Ok(Some(question)) = stream.recv::<u64>().await else {
@@ -179,6 +184,7 @@ impl Manager {
             join_requests: Mutex::new(Vec::new()),
             rights: watch::Sender::new(Access::Member),
             slowdown: AtomicU32::new(1),
+            stalls_feeds: AtomicBool::new(false),
         });
         let handle = IdentityHandle::new(Some(identity.clone()));
         let endpoint = Endpoint::bind(addr, handle, EndpointOptions::control()).unwrap();

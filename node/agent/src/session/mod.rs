@@ -11,8 +11,6 @@ mod search;
 use crate::presence::{Announcement, SessionState};
 use crate::tasks::{OutOfSync, Tasks};
 use error::SessionError;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use open::{Open, Sent};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -107,7 +105,6 @@ impl SessionLoop {
     ) -> Result<Open, SessionError> {
         let shared = Arc::clone(self.tasks.shared());
         let mut volumes_at = beat::next(VOLUMES_PERIOD);
-        let mut prolongations = FuturesUnordered::new();
         loop {
             let report_timeout = open.batch.as_ref().map(|sent| sent.repeat_at);
             let doubtful_at = open.doubtful_at();
@@ -124,11 +121,7 @@ impl SessionLoop {
                 () = tokio::time::sleep_until(open.heartbeat_at), if open.synced => {
                     open.heartbeat(&*shared.clock).await?;
                 }
-                () = tokio::time::sleep_until(open.prolong_at) => {
-                    open.prolong_at = Instant::now() + open.heartbeat_period;
-                    prolongations.push(prolongation::ask(Arc::clone(&self.search), open));
-                }
-                Some(()) = prolongations.next() => {}
+                never = open.prolongation.run(open.heartbeat_period) => match never {},
                 () = until(doubtful_at), if searching.is_none() => {
                     *searching = Some(self.search());
                 }

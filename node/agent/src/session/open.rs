@@ -1,10 +1,10 @@
 //! One open session: its stream, its heartbeats, and the lease that they renew.
 
 use super::error::SessionError;
+use super::prolongation::Prolongation;
 use crate::clock::AgentClock;
 use crate::lease::Lease;
 use crate::reports::Batch;
-use shoal_model::SessionId;
 use shoal_model::node::NodeDescription;
 use shoal_model::session::{NodeMessage, NodeVolumes};
 use shoal_model::volume::VolumePlugin;
@@ -56,8 +56,6 @@ pub(super) struct Sent {
 
 /// One open session.
 pub(super) struct Open {
-    /// From the leader's welcome.
-    pub(super) id: SessionId,
     pub(super) addr: SocketAddr,
     /// The identity that the manager has proved, and must prove again for each further call.
     pub(super) manager: Expect,
@@ -65,8 +63,7 @@ pub(super) struct Open {
     pub(super) receiver: RpcReceiver,
     pub(super) heartbeat_period: Duration,
     pub(super) heartbeat_at: Instant,
-    /// When a heartbeat is sent beside the session, unless one within it is answered first.
-    pub(super) prolong_at: Instant,
+    pub(super) prolongation: Prolongation,
     fence_timeout: Duration,
     asked: Vec<Asked>,
     sequence: u64,
@@ -107,14 +104,13 @@ impl Open {
     ) -> Self {
         let (sender, receiver) = stream.split();
         Self {
-            id: SessionId::default(),
             addr,
             manager,
             sender,
             receiver,
             heartbeat_period: Duration::ZERO,
             heartbeat_at: Instant::now(),
-            prolong_at: Instant::now(),
+            prolongation: Prolongation::new(),
             fence_timeout: Duration::ZERO,
             asked: Vec::new(),
             sequence: 0,
@@ -140,7 +136,7 @@ impl Open {
         self.heartbeat_period = Duration::from_millis(heartbeat_period_ms.max(1));
         self.fence_timeout = Duration::from_millis(fence_timeout_ms);
         self.heartbeat_at = self.heartbeat_at.min(Instant::now() + self.heartbeat_period);
-        self.prolong_at = Instant::now() + self.heartbeat_period;
+        self.prolongation.next_at = Instant::now() + self.heartbeat_period;
     }
 
     /// The node's description with these volume plugins, which then counts as sent.
@@ -152,7 +148,11 @@ impl Open {
     }
 
     pub(super) async fn send(&mut self, message: &NodeMessage) -> Result<(), SessionError> {
-        let travel = self.sender.send_within(SEND_TIMEOUT, message).await?;
+        let travel = tokio::select! {
+            biased;
+            sent = self.sender.send_within(SEND_TIMEOUT, message) => sent?,
+            never = self.prolongation.run(self.heartbeat_period) => match never {},
+        };
         if !travel.is_zero() {
             self.sending_until = self.sending_until.max(Instant::now() + travel);
         }
@@ -185,7 +185,7 @@ impl Open {
         if let Some(asked) = self.asked.iter().find(|asked| asked.sequence == sequence) {
             lease.renew(asked.boottime_ns, self.fence_timeout);
             let late_at = asked.at + self.heartbeat_period * PERIODS_BEFORE_PROLONGING;
-            self.prolong_at = self.prolong_at.max(late_at);
+            self.prolongation.next_at = self.prolongation.next_at.max(late_at);
             let taken = asked.at.elapsed();
             self.round_trip = Some(self.round_trip.map_or(taken, |shortest| shortest.min(taken)));
         }

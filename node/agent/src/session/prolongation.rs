@@ -3,32 +3,74 @@
 //! A long message holds up all that follows it on its stream. These heartbeats have streams of
 //! their own, so the node stays in contact and its fenced tasks keep running.
 
-use super::open::Open;
-use super::search::Search;
+use crate::tasks::Tasks;
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use shoal_model::SessionId;
 use shoal_model::rpc::Method;
 use shoal_model::session::{LeaseProlonged, ProlongLease};
-use shoal_transport::call;
+use shoal_transport::{Connector, Expect, call};
+use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use tracing::debug;
 
 /// Heartbeat periods for which an answer is awaited, and so the most calls that are open at once.
 const WAIT_PERIODS_MAX: u32 = 10;
 
-/// Sends one heartbeat, and prolongs the lease by its answer.
-pub(super) fn ask(search: Arc<Search>, open: &Open) -> BoxFuture<'static, ()> {
-    let (addr, manager) = (open.addr, open.manager);
-    let request = ProlongLease { session_id: open.id };
-    let wait = open.heartbeat_period * WAIT_PERIODS_MAX;
-    Box::pin(async move {
-        let asked_at_ns = search.tasks.shared().clock.boottime_ns();
-        match call(&*search.connector, addr, manager, Method::ProlongLease, &request, wait).await {
+/// The heartbeats beside one session.
+pub(super) struct Prolongation {
+    /// `None` until the leader has welcomed this node.
+    pub(super) heartbeat: Option<Heartbeat>,
+    /// When the next one is sent, unless one within the session is answered first.
+    pub(super) next_at: Instant,
+    calls: FuturesUnordered<BoxFuture<'static, ()>>,
+}
+
+/// Where a heartbeat goes, and whose lease it prolongs.
+#[derive(Clone)]
+pub(super) struct Heartbeat {
+    pub(super) connector: Arc<dyn Connector>,
+    pub(super) addr: SocketAddr,
+    pub(super) manager: Expect,
+    pub(super) session_id: SessionId,
+    pub(super) tasks: Tasks,
+}
+
+impl Prolongation {
+    pub(super) fn new() -> Self {
+        Self { heartbeat: None, next_at: Instant::now(), calls: FuturesUnordered::new() }
+    }
+
+    /// Sends the heartbeats that are due, and takes their answers. Cancel-safe. It runs only while
+    /// the session waits for the network, so an agent that hangs elsewhere still loses its lease.
+    pub(super) async fn run(&mut self, period: Duration) -> Infallible {
+        let Some(heartbeat) = &self.heartbeat else { return std::future::pending().await };
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep_until(self.next_at) => {
+                    self.next_at = Instant::now() + period;
+                    self.calls.push(Box::pin(heartbeat.clone().send(period * WAIT_PERIODS_MAX)));
+                }
+                Some(()) = self.calls.next() => {}
+            }
+        }
+    }
+}
+
+impl Heartbeat {
+    async fn send(self, wait: Duration) {
+        let Self { connector, addr, manager, session_id, tasks } = self;
+        let request = ProlongLease { session_id };
+        let asked_at_ns = tasks.shared().clock.boottime_ns();
+        match call(&*connector, addr, manager, Method::ProlongLease, &request, wait).await {
             Ok(LeaseProlonged { fence_timeout_ms }) => {
-                let fence_timeout = Duration::from_millis(fence_timeout_ms);
-                search.tasks.prolong_lease(asked_at_ns, fence_timeout).await;
+                tasks.prolong_lease(asked_at_ns, Duration::from_millis(fence_timeout_ms)).await;
             }
             Err(err) => debug!(%addr, %err, "the lease was not prolonged"),
         }
-    })
+    }
 }

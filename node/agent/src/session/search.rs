@@ -8,6 +8,7 @@
 
 use super::error::SessionError;
 use super::open::Open;
+use super::prolongation::Heartbeat;
 use crate::presence::SessionState;
 use crate::tasks::Tasks;
 use futures_util::StreamExt;
@@ -203,7 +204,13 @@ impl Search {
                     slowdown,
                     closes_cloud_metadata,
                 } => {
-                    open.id = session_id;
+                    open.prolongation.heartbeat = Some(Heartbeat {
+                        connector: Arc::clone(&self.connector),
+                        addr: open.addr,
+                        manager: open.manager,
+                        session_id,
+                        tasks: self.tasks.clone(),
+                    });
                     open.closes_cloud_metadata = closes_cloud_metadata;
                     self.set_slowdown(slowdown);
                     open.set_times(heartbeat_period_ms, fence_timeout_ms);

@@ -1,6 +1,7 @@
-//! Heartbeats beside a session whose assignments take long to arrive.
+//! Heartbeats beside a session whose messages take long to arrive.
 
 use super::{Fixture, Manager};
+use shoal_model::node::NodeDescription;
 use shoal_model::session::{LeaseProlonged, ManagerMessage, NodeMessage, ProlongLease};
 use std::time::Duration;
 
@@ -23,6 +24,15 @@ async fn a_lease_is_prolonged_beside_the_session_but_never_begins_again_there() 
     assert!(Duration::from_nanos(prolonged.kill_at_ns - granted.kill_at_ns).as_secs() >= 10);
     answer(&mut fixture, 5).await;
     assert_eq!(fixture.agent.lease(), Some(prolonged));
+}
+
+#[tokio::test(start_paused = true)]
+async fn heartbeats_go_on_while_the_node_sends_more_than_its_stream_holds() {
+    let mut fixture = Fixture::new().await;
+    let _unread = fixture.session(Vec::new()).await;
+    let hostname = "x".repeat(2 << 20);
+    fixture.agent.describe(NodeDescription { hostname, ..NodeDescription::default() });
+    tokio::time::timeout(Duration::from_secs(15), answer(&mut fixture, 20)).await.unwrap();
 }
 
 async fn answer(fixture: &mut Fixture, heartbeats: u32) {
