@@ -18,14 +18,15 @@ nodes_of() { sorted docker service ps -f desired-state=running --format '{{.Node
 server() { create "$@" --network back busybox busybox nc -ll -p 80 -e sh -c 'echo hello; sleep 9999'; }
 
 outages() {
-    local name app web to_db=(virtual virtual6 direct loopback outside)
+    local name app web to_db=(virtual virtual6 direct loopback outside global)
     docker network create -d overlay --ipv6 back
     docker node update --availability pause manager1
     server db --label shoal.on-partition=stop -p 5432:80
+    server all --label shoal.on-partition=stop --mode global --constraint node.role==worker
     server files --mount src=files,dst=/files
     # A replacement on the other node never finishes its start.
     server web -e 'NODE={{.Node.Hostname}}' --health-cmd 'test $NODE = worker1' --health-interval 1s --health-start-period 1h
-    for name in db files web; do soon is 1/1 replicas $name; done
+    for name in db all files web; do soon is 1/1 replicas $name; done
     docker node update --availability active manager1
     create app --network back --constraint node.role==manager busybox sleep 9999
     soon is 1/1 replicas app
@@ -36,6 +37,7 @@ outages() {
     wait_at loopback "$NETNS/manager1" 127.0.0.1 5432
     in_net switch ip address add "$(address_of manager1 | sed 's/[0-9]*$/200/')/24" dev br0
     wait_at outside "$NETNS/switch" "$(address_of manager1)" 5432
+    wait_at global "$app" "$(resolve 4 all)" 80
     wait_at files "$app" "$(resolve 4 files)" 80
     wait_at web "$app" "$(resolve 4 web)" 80
     web=$(on worker1 containers web)
@@ -56,6 +58,7 @@ outages() {
     host reboot worker1
     host plug worker1
     soon clients_are reset files web
+    soon is 1/1 replicas all
 }
 
 upsets() { cat "$HOSTS"/*/daemon.log | grep -E 'leadership changed|node is down|session (opened|ended)'; }

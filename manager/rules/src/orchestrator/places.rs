@@ -9,7 +9,9 @@ use crate::task::is_lost;
 use crate::{Moment, Pass};
 use shoal_model::command::StoreAction;
 use shoal_model::spec::OnPartition;
-use shoal_model::{Service, ServiceMode, Task, TaskId, TaskSpec, TaskState, Timestamp, template};
+use shoal_model::{
+    Availability, Service, ServiceMode, Task, TaskId, TaskSpec, TaskState, Timestamp, template,
+};
 use shoal_store::{State, holds_node};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -272,11 +274,14 @@ impl<'a> PlaceTasks<'a> {
             && self.presence(inputs, task) == NodePresence::Lost
     }
 
-    /// Tasks of a global service wait for their node: there is nowhere else to go.
+    /// Tasks of a global service wait for their node: there is nowhere else to go. But a fenced one
+    /// is given up once it is dead, which resets its clients.
     fn presence(&self, inputs: &Inputs<'_>, task: &Task) -> NodePresence {
         match inputs.service.spec.mode {
-            ServiceMode::Global => NodePresence::Present,
-            ServiceMode::Replicated { .. } => inputs.down_nodes.of(task),
+            ServiceMode::Global if !is_fenced_and_replaceable(inputs.state, task) => {
+                NodePresence::Present
+            }
+            ServiceMode::Global | ServiceMode::Replicated { .. } => inputs.down_nodes.of(task),
         }
     }
 
@@ -295,6 +300,15 @@ impl<'a> PlaceTasks<'a> {
         }
         blocked
     }
+}
+
+/// Whether a global task stops on a silent node, and a new one can follow when the node is back.
+/// A paused node would get none, and a job may have finished.
+fn is_fenced_and_replaceable(state: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    task.on_partition == OnPartition::Stop
+        && !task.of_job
+        && node.is_some_and(|node| node.spec.availability == Availability::Active)
 }
 
 /// Whether a stranded task is worth keeping while its replacement starts, and may run beside it.

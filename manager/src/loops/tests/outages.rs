@@ -2,7 +2,7 @@
 
 use super::scripts::{check, step};
 use super::world::World;
-use shoal_model::TaskId;
+use shoal_model::{TaskId, TaskState};
 use std::time::Duration;
 
 fn play(world: &mut World, script: &str) {
@@ -37,6 +37,23 @@ fn a_task_with_nowhere_else_to_go_outlives_the_silence_of_its_node() {
 #[test]
 fn a_fenced_task_outlives_a_silence_that_is_shorter_than_its_timeout() {
     check_unharmed("node a\nnode b\nservice db 1 stop", "cut a\nwait 9\nheal a\nwait 20");
+}
+
+#[test]
+fn a_fenced_global_task_is_given_up_once_it_is_dead_and_replaced_when_its_node_returns() {
+    let setup = "node a\nnode b\nservice db global stop volume=data";
+    check_unharmed(setup, "cut a\nwait 9\nheal a\nwait 20");
+    let mut world = World::new();
+    play(&mut world, setup);
+    for (script, expected) in [
+        ("cut a\nwait 20", 1),
+        ("heal a\nwait 20\ncontainers 2", 2),
+        ("pause a\ncut a\nwait 20", 2),
+    ] {
+        play(&mut world, script);
+        let wanted = world.state.tasks().filter(|task| task.desired == TaskState::Running);
+        assert_eq!(wanted.count(), expected, "{script}");
+    }
 }
 
 #[test]
