@@ -25,7 +25,7 @@ pub struct MemoryKill {
     pub shortage: Shortage,
 }
 
-/// What was full at a [`MemoryKill`].
+/// What was full at a [`MemoryKill`], or when a container could not start a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shortage {
     /// The container has a limit, and its shim or its node is too old to tell.

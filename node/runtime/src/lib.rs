@@ -64,8 +64,8 @@ mod stream_fd;
 
 pub use bundle::{Bundle, BundleError, Exit, LogConfig, Rootfs, ShimSpec, StdioSpec};
 pub use cgroup::{
-    Counters, Groups, KillCounter, KillCounts, Memory, NodeGroup, Thrashing, kills_on_machine,
-    memory_stall, read_counters,
+    Counters, Groups, KillCounter, KillCounts, Memory, NodeGroup, Processes, Thrashing,
+    kills_on_machine, memory_stall, read_counters,
 };
 pub use client::{
     AttachInput, AttachOptions, AttachOutput, AttachStreams, EndWatch, ExecExit, ExecHandle,

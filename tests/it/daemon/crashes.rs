@@ -114,12 +114,12 @@ pub(crate) fn cgroups(parent: &str) -> BTreeSet<String> {
     let hierarchies = names(root).into_iter().map(|name| root.join(name));
     let mut found = BTreeSet::new();
     for hierarchy in hierarchies.chain([root.to_owned()]) {
-        for dir in [hierarchy.join(parent), hierarchy.join(parent).join("builds")] {
+        for dir in ["", "builds", "without-data"].map(|name| hierarchy.join(parent).join(name)) {
             let below = names(&dir).into_iter();
             found.extend(below.filter(|name| dir.join(name).is_dir()));
         }
     }
-    found.retain(|name| name != "builds" && name != "chores");
+    found.retain(|name| !["builds", "chores", "without-data"].contains(&name.as_str()));
     found
 }
 

@@ -192,6 +192,8 @@ fn cgroups(parent: &str) -> Vec<String> {
             }
         }
     }
+    // The first task makes this group, and it stays.
+    found.retain(|path| !path.ends_with("/without-data"));
     found
 }
 

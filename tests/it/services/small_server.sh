@@ -6,6 +6,7 @@
 # `setting SERVICE CONTROLLER FILE` reads a file of a task's cgroup, of either version.
 setting() { in_task "$1" "cd /sys/fs/cgroup; cat $2/$3 2>/dev/null || cat $3"; }
 weight() { setting "$1" cpu cpu.shares 2>/dev/null || setting "$1" cpu cpu.weight; }
+of_server() { cat "/sys/fs/cgroup/pids$CGROUPS/manager1/$1" 2>/dev/null || cat "/sys/fs/cgroup$CGROUPS/manager1/$1"; }
 events() { shoal events --since 1 --until "$(this_moment)"; }
 score() { in_task "$1" 'cat /proc/1/oom_score_adj'; }
 
@@ -51,9 +52,11 @@ a_leak_with_a_volume_gives_way() {
 forks_leave_processes_to_others() {
     service forks --init $image sh -c 'sh -c "while :; do sleep 9999 & done"; exec sleep 9999'
     soon has "can't fork" shoal svc logs forks
-    update --replicas 3 forks
+    soon has 'could not start a process or a thread: its limit was reached' events
+    is 700 of_server without-data/pids.max
+    shoal svc update -d --replicas 3 forks
     soon has 'lost half of its processes' events
-    soon shoal run --rm $image sh -c 'seq 50 | while read -r _; do sleep 99 & done'
+    shoal run --rm $image sh -c 'seq 50 | while read -r _; do sleep 99 & done'
     database_is_unharmed
     shoal svc rm forks
 }

@@ -5,6 +5,7 @@
 use super::record::{ContainerDir, ContainerRecord};
 use crate::config::ContainerConfig;
 use crate::info::ContainerInfo;
+use shoal_model::rank::Rank;
 use shoal_runtime::{Bundle, Groups, NodeGroup, oom_score};
 use std::io;
 use std::sync::Arc;
@@ -27,13 +28,28 @@ pub(super) fn is_among_builds(config: &ContainerConfig) -> bool {
     config.is_build_step && host.cgroup_parent.is_empty() && host.resources.memory_bytes == 0
 }
 
+/// The group below the node's cgroup parent that the container shares with others of its rank. A
+/// task that states a bound or a weight stays outside, where that of the group can't override it.
+pub(super) fn joint_group(record: &ContainerRecord) -> Option<&'static str> {
+    if is_among_builds(&record.config) {
+        return Some(NodeGroup::BUILDS);
+    }
+    let stated = &record.config.host.resources;
+    let has_defaults = stated.pids_limit == 0 && stated.cpu_shares == 0 && stated.blkio_weight == 0;
+    (has_defaults && record.rank() == Some(Rank::WithoutData)).then_some(NodeGroup::WITHOUT_DATA)
+}
+
 /// Sets the weights and the bounds of a container whose groups exist.
 pub(super) async fn apply(node: &NodeGroup, record: &Arc<ContainerRecord>, dir: &ContainerDir) {
     let Some(rank) = record.rank() else { return };
     let (node, config) = (node.clone(), Arc::clone(&record.config));
     change(record, dir, move |groups| {
         let stated = &config.host.resources;
-        if let Some(max) = node.processes_each_max().filter(|_| stated.pids_limit == 0) {
+        let processes = node.processes();
+        if let Some(max) = processes.without_data_max().filter(|_| rank == Rank::WithoutData) {
+            node.without_data().set_processes_max(max)?;
+        }
+        if let Some(max) = processes.each_max().filter(|_| stated.pids_limit == 0) {
             groups.bound_processes(max)?;
         }
         if stated.cpu_shares == 0 {

@@ -21,8 +21,8 @@ use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
 use shoal_model::{ContainerId, Timestamp};
 use shoal_runtime::{
-    Bundle, IdMap, IdleShim, KillCounts, NodeGroup, Rootfs, ShimHandle, ShimSpec, SpawnOptions,
-    StartError, StdioSpec,
+    Bundle, IdMap, IdleShim, KillCounts, Rootfs, ShimHandle, ShimSpec, SpawnOptions, StartError,
+    StdioSpec,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -355,8 +355,8 @@ fn spec(
     let policy = env.policy();
     let host = &record.config.host;
     let mut parent = env.options.cgroup_parent.clone();
-    if ranking::is_among_builds(&record.config) {
-        parent = format!("{parent}/{}", NodeGroup::BUILDS);
+    if let Some(group) = ranking::joint_group(record) {
+        parent = format!("{parent}/{group}");
     }
     oci::build(&oci::Inputs {
         config: &policy.complete(&lease.with_link_environment(&record.config)),

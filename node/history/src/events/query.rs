@@ -79,7 +79,10 @@ fn is_important(event: &Event) -> bool {
     let action = event.action.as_str();
     match event.kind {
         EventType::Container => {
-            matches!(action, "oom" | "out_of_processes" | "health_status: unhealthy")
+            matches!(
+                action,
+                "oom" | "fork_refused" | "out_of_processes" | "health_status: unhealthy"
+            )
         }
         EventType::Image | EventType::Builder => false,
         EventType::Volume | EventType::Network => event.scope == Scope::Swarm,

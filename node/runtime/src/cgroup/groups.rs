@@ -1,8 +1,9 @@
 //! The control groups of a running container, as the daemon changes them. That needs no shim, so it
 //! also works for a container that an older version has started. Everything here blocks.
 
-use super::files::{CGROUP_ROOT, meminfo_bytes, read_number, read_text, write};
+use super::files::{CGROUP_ROOT, meminfo_bytes, read_number, read_text, value_of, write};
 use super::meter::read_counters;
+use super::processes::Processes;
 use crate::oom_score;
 use crate::procfs::start_ticks;
 use nix::sys::signal::{Signal, kill};
@@ -57,8 +58,16 @@ impl Groups {
         if read_text(&self.file("pids", "pids.max")).trim() != "max" {
             return Ok(());
         }
-        let current = self.processes();
-        self.set("pids", "pids.max", max.max(current + current / 2))
+        let current = self.processes().used;
+        self.set_processes_max(max.max(current + current / 2))
+    }
+
+    /// Replaces the limit of processes. Those that exist are not touched.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn set_processes_max(&self, max: u64) -> io::Result<()> {
+        self.set("pids", "pids.max", max)
     }
 
     /// Gives a score to the processes that have one of `old`. Any other has chosen its own.
@@ -76,9 +85,20 @@ impl Groups {
         }
     }
 
-    /// The number of processes and threads.
-    pub fn processes(&self) -> u64 {
-        read_number(&self.file("pids", "pids.current"))
+    /// The processes and threads, with the groups' own limit.
+    pub fn processes(&self) -> Processes {
+        let read = |name: &str| read_number(&self.file("pids", name));
+        Processes { used: read("pids.current"), limit: read("pids.max") }
+    }
+
+    /// How often a limit has kept a process or a thread from starting.
+    pub fn refused_forks(&self) -> u64 {
+        value_of(&read_text(&self.file("pids", "pids.events")), "max")
+    }
+
+    /// Whether the limits of `parent` hold for these groups too.
+    pub fn are_below(&self, parent: &Self) -> bool {
+        parent.0.iter().all(|above| self.0.iter().any(|dir| dir.starts_with(above)))
     }
 
     /// Kills the younger half of the processes, and lowers the bound so that they don't come back.
@@ -87,9 +107,9 @@ impl Groups {
     /// # Errors
     /// The kernel refuses the bound. Nothing is killed then.
     pub fn halve_processes(&self) -> io::Result<()> {
-        let is_over_bound =
-            (1..self.processes()).contains(&read_number(&self.file("pids", "pids.max")));
-        self.set("pids", "pids.max", self.processes() / 2)?;
+        let Processes { used, limit } = self.processes();
+        let is_over_bound = limit > 0 && used > limit;
+        self.set_processes_max(used / 2)?;
         let mut pids = self.pids();
         pids.sort_by_cached_key(|pid| (start_ticks(pid.cast_unsigned()).unwrap_or(0), *pid));
         for pid in pids.iter().skip(if is_over_bound { 0 } else { pids.len() / 2 }) {

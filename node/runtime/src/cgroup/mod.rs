@@ -10,6 +10,7 @@ mod groups;
 mod kills;
 mod meter;
 mod node;
+mod processes;
 mod thrashing;
 mod v1;
 mod v2;
@@ -19,6 +20,7 @@ pub use groups::Groups;
 pub use kills::{KillCounter, KillCounts, kills_on_machine};
 pub use meter::{Counters, read_counters};
 pub use node::{Memory, NodeGroup};
+pub use processes::Processes;
 pub use thrashing::{Thrashing, memory_stall};
 
 use crate::Stats;

@@ -4,6 +4,7 @@
 use super::files::{CGROUP_ROOT, make_dir, meminfo_bytes, read_number, read_text};
 use super::groups::Groups;
 use super::meter::needed_bytes;
+use super::processes::Processes;
 use super::v2;
 use shoal_model::rank::Rank;
 use std::io;
@@ -15,9 +16,6 @@ const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
 /// A small build may try even on a full node. Its score still makes it the first to be killed.
 const BUILD_BYTES_MIN: u64 = 64 << 20;
-
-/// Two replicas that both fork without end still leave a fifth of the node's processes.
-const PROCESSES_PERCENT_MAX: u64 = 40;
 
 /// A node's cgroup parent. A limit on it, or above it, counts as the size of the machine.
 #[derive(Debug, Clone)]
@@ -40,6 +38,8 @@ impl NodeGroup {
     pub const BUILDS: &str = "builds";
     /// The group of chores that are no containers.
     pub const CHORES: &str = "chores";
+    /// The group that holds the tasks without data, so that they can be bounded together.
+    pub const WITHOUT_DATA: &str = "without-data";
 
     /// The group need not exist yet.
     pub fn new(cgroup_parent: &str) -> Self {
@@ -58,22 +58,21 @@ impl NodeGroup {
         })
     }
 
-    /// The processes and threads that one task or one step of a build may have.
-    pub fn processes_each_max(&self) -> Option<u64> {
-        let of_groups = self.limits("pids", "pids.max").into_iter().map(|(_, limit)| limit);
-        let total = of_groups.chain([kernel_processes_max()]).filter(|limit| *limit > 0).min()?;
-        Some(total * PROCESSES_PERCENT_MAX / 100)
+    /// The node's processes at this moment, under the limits of the kernel and of its groups.
+    pub fn processes(&self) -> Processes {
+        // In `0.20 0.18 0.12 1/80 11206`, the machine has 80 threads.
+        let load = read_text(Path::new("/proc/loadavg"));
+        let used = load.split(['/', ' ']).nth(4).and_then(|word| word.parse().ok()).unwrap_or(0);
+        let mut all = vec![Processes { used, limit: kernel_processes_max() }];
+        for (dir, limit) in self.limits("pids", "pids.max") {
+            all.push(Processes { used: read_number(&dir.join("pids.current")), limit });
+        }
+        Processes::under_all(&all)
     }
 
-    /// The node's limit of processes and threads, if nine tenths of it are taken.
-    pub fn exhausted_processes(&self) -> Option<u64> {
-        let load = read_text(Path::new("/proc/loadavg"));
-        let on_machine = load.split(['/', ' ']).nth(4).and_then(|word| word.parse::<u64>().ok());
-        let groups = self.limits("pids", "pids.max").into_iter();
-        groups
-            .map(|(dir, limit)| (read_number(&dir.join("pids.current")), limit))
-            .chain([(on_machine.unwrap_or(0), kernel_processes_max())])
-            .find_map(|(used, limit)| (limit > 0 && used > limit / 10 * 9).then_some(limit))
+    /// The group [`Self::WITHOUT_DATA`], for its processes only. Its first container makes it.
+    pub fn without_data(&self) -> Groups {
+        Groups(vec![self.root("pids").join(&self.path).join(Self::WITHOUT_DATA)])
     }
 
     /// Makes the group [`Self::BUILDS`], and bounds it.

@@ -25,8 +25,12 @@ pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {
         }
         "die" => (Warning, format!("{it} ended{code}")),
         "oom" => (Bad, format!("{it} ran out of memory{}", facts.with_shortage())),
+        "fork_refused" => {
+            let why = facts.with_shortage();
+            (Bad, format!("{it} could not start a process or a thread{why}; see `--limit-pids`"))
+        }
         "out_of_processes" => {
-            (Bad, format!("{it} lost half of its processes, because its server had none left"))
+            (Bad, format!("{it} lost half of its processes, because too few were left for others"))
         }
         "destroy" => (Neutral, format!("{it} was removed")),
         "pause" => (Neutral, format!("{it} was paused")),

@@ -1,0 +1,49 @@
+//! How the processes of a node are shared out. Threads count as processes.
+
+/// The share of one task, or of one step of a build.
+const EACH_PERCENT: u64 = 40;
+
+/// The share of all tasks without data together. The rest is for databases, Shoal and the machine.
+const WITHOUT_DATA_PERCENT: u64 = 70;
+
+/// The processes of a node or of a group.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Processes {
+    pub used: u64,
+    /// Zero if there is none, or if the kernel does not tell.
+    pub limit: u64,
+}
+
+impl Processes {
+    /// Whether more than nine tenths are taken.
+    pub const fn are_nearly_gone(self) -> bool {
+        self.limit > 0 && self.used * 10 > self.limit * 9
+    }
+
+    /// Whether the whole node has fewer than one container may have.
+    pub fn are_few(self) -> bool {
+        self.each_max().is_none_or(|max| self.used < max)
+    }
+
+    /// What one task or one step of a build may have of a node.
+    pub fn each_max(self) -> Option<u64> {
+        self.share(EACH_PERCENT)
+    }
+
+    /// What the tasks without data may have of a node together.
+    pub fn without_data_max(self) -> Option<u64> {
+        self.share(WITHOUT_DATA_PERCENT)
+    }
+
+    /// Several limits as one: the lowest limit, of which as little is free as under the tightest.
+    pub(super) fn under_all(limits: &[Self]) -> Self {
+        let limits = limits.iter().filter(|it| it.limit > 0);
+        let limit = limits.clone().map(|it| it.limit).min().unwrap_or(0);
+        let free = limits.map(|it| it.limit.saturating_sub(it.used)).min().unwrap_or(0);
+        Self { used: limit - free, limit }
+    }
+
+    fn share(self, percent: u64) -> Option<u64> {
+        (self.limit > 0).then_some(self.limit * percent / 100)
+    }
+}
