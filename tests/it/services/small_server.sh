@@ -49,6 +49,18 @@ a_leak_with_a_volume_gives_way() {
     database_is_unharmed
 }
 
+# The kernel would kill the neighbour first, whose process is the larger one.
+a_full_tmpfs_gives_way() {
+    service neighbour $image sh -c "$(holding 20 9999)"
+    soon in_task neighbour 'pidof dd'
+    service files --restart-condition none --mount type=tmpfs,target=/files $image \
+        sh -c 'head -c 200000000 /dev/zero >/files/all; while head -c 2000000 /dev/zero >>/files/all; do sleep 0.1; done'
+    soon has 'its server was full' explain files
+    in_task neighbour 'pidof dd'
+    shoal svc rm files neighbour
+    database_is_unharmed
+}
+
 forks_leave_processes_to_others() {
     service forks --init $image sh -c 'sh -c "while :; do sleep 9999 & done"; exec sleep 9999'
     soon has "can't fork" shoal svc logs forks
@@ -68,6 +80,7 @@ database_starts
 a_build_gives_way 120
 a_leak_gives_way
 the_kill_of_a_child_is_reported
+a_full_tmpfs_gives_way
 a_leak_with_a_volume_gives_way
 an_update_gives_way
 forks_leave_processes_to_others

@@ -11,6 +11,7 @@ use super::restart::{self, RestartDelay};
 use super::start::{self, Ended, Started};
 use super::state::{Run, State, StopRequest};
 use super::streams::PendingAttach;
+use super::tmpfs::{self, TmpfsWatch};
 use super::{connect, logs, ranking, removal};
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY};
 use crate::config::RestartPolicy;
@@ -267,6 +268,12 @@ impl ContainerActor {
         let node = self.env.node_group.clone();
         let record = Arc::clone(&self.record);
         let is_adopted = run.adopted;
+        let files = TmpfsWatch {
+            dir: self.dir.clone(),
+            first_pid: run.shim.pid().cast_signed(),
+            is_adopted,
+            actor: ctx.address().recipient(),
+        };
         let task = shoal_spawn::spawn_on(&self.env.runtime, async move {
             if is_adopted {
                 ranking::apply(&node, &record, &kills.dir).await;
@@ -276,6 +283,7 @@ impl ContainerActor {
             tokio::select! {
                 _ = kills.follow() => {}
                 () = ranking::keep_builds_bounded(&node), if is_build => {}
+                Some(()) = files.follow(&node, &record), if tmpfs::is_watched(&record) => {}
             }
         });
         run.memory_watch = Some(task.abort_handle());
@@ -608,7 +616,9 @@ impl Handler<GiveWay> for ContainerActor {
         use nix::sys::signal::{Signal, kill};
         // The time is taken first, so that it is not later than the exit which follows.
         let killed = MemoryKill { at: crate::clock::now(), shortage: Shortage::Server };
+        // A pid that is not known is zero, which `kill` would take for the daemon's own group.
         if self.state.run().is_some()
+            && pid > 0
             && kill(nix::unistd::Pid::from_raw(pid), Signal::SIGKILL).is_ok()
         {
             tracing::warn!(container_id = %self.record.id, pid, "killed a process for lack of memory");

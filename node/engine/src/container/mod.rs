@@ -37,3 +37,4 @@ pub(crate) mod stdio;
 mod strays;
 mod streams;
 pub(crate) mod supervisor;
+mod tmpfs;

@@ -124,6 +124,12 @@ impl Groups {
         read_counters(&self.0).map_or(0, |counters| counters.needed_memory_bytes)
     }
 
+    /// The memory in the files of a tmpfs, and in other shared memory.
+    pub fn shared_bytes(&self) -> u64 {
+        let key = if self.is_v2() { "shmem" } else { "total_shmem" };
+        value_of(&read_text(&self.file("memory", "memory.stat")), key)
+    }
+
     /// The resident memory of the largest process.
     pub fn largest_process_bytes(&self) -> u64 {
         let status = |pid: i32| read_text(Path::new(&format!("/proc/{pid}/status")));

@@ -58,6 +58,14 @@ impl NodeGroup {
         })
     }
 
+    /// As [`Self::memory`], but free swap and what the builds would give up count as available.
+    pub fn memory_for_tasks(&self) -> Memory {
+        let memory = self.memory();
+        let swap_bytes = meminfo_bytes(&read_text(Path::new("/proc/meminfo")), "SwapFree:");
+        let further_bytes = swap_bytes + self.needed(&self.builds_dir());
+        Memory { available_bytes: memory.available_bytes + further_bytes, ..memory }
+    }
+
     /// The node's processes at this moment, under the limits of the kernel and of its groups.
     pub fn processes(&self) -> Processes {
         // In `0.20 0.18 0.12 1/80 11206`, the machine has 80 threads.
@@ -90,7 +98,7 @@ impl NodeGroup {
     /// # Errors
     /// The kernel refuses, as v1 does if the builds have more already.
     pub fn bound_builds(&self) -> io::Result<()> {
-        let dir = self.root("memory").join(&self.path).join(Self::BUILDS);
+        let dir = self.builds_dir();
         // A build grows or shrinks between the readings, and must not be killed for that.
         let (before, memory, after) = (self.needed(&dir), self.memory(), self.needed(&dir));
         let limit = memory.for_builds(before.max(after));
@@ -133,6 +141,10 @@ impl NodeGroup {
             Some((dir, limit))
         })
         .collect()
+    }
+
+    fn builds_dir(&self) -> PathBuf {
+        self.root("memory").join(&self.path).join(Self::BUILDS)
     }
 
     fn needed(&self, dir: &Path) -> u64 {
