@@ -15,6 +15,10 @@ const BYTES_MAX: i64 = 1 << 46;
 /// The most tasks of one reading.
 const TASKS_MAX: usize = 10_000;
 
+/// The most builds of one reading, and the longest name of one.
+pub const BUILDS_MAX: usize = 128;
+const NAME_BYTES_MAX: usize = 512;
+
 /// All that a manager has measured.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Readings {
@@ -31,6 +35,9 @@ pub struct MemoryReading {
     /// What programs could still get, including the caches that the kernel would drop.
     pub available_bytes: i64,
     pub tasks: BTreeMap<TaskId, TaskMemory>,
+    /// The bytes that the node's latest builds have needed, by the repository of their image.
+    #[serde(default, with = "crate::codec::Added::<10, 640>")]
+    pub builds: BTreeMap<String, i64>,
 }
 
 /// The memory of one running task.
@@ -69,6 +76,11 @@ impl NodeQuery for ReadMemory {
                 (id, TaskMemory { bytes: task.bytes.clamp(0, total_bytes), ..task })
             });
         let available_bytes = frame.available_bytes.clamp(0, total_bytes);
-        Ok(MemoryReading { total_bytes, available_bytes, tasks: tasks.collect() })
+        let builds = frame.builds.into_iter().filter(|(name, _)| name.len() <= NAME_BYTES_MAX);
+        let builds = builds
+            .take(BUILDS_MAX)
+            .map(|(name, bytes)| (name, bytes.clamp(0, total_bytes)))
+            .collect();
+        Ok(MemoryReading { total_bytes, available_bytes, tasks: tasks.collect(), builds })
     }
 }

@@ -8,17 +8,16 @@ use shoal_model::spec::Platform;
 use shoal_model::{Availability, Node, NodeId, NodeState, ServiceMode, ServiceSpec};
 use shoal_scheduler::{constraint, platform_matches};
 use shoal_store::State;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most nodes or platforms that a message names.
 const NAMED_MAX: usize = 3;
 
-/// Nobody knows what a build needs before it has run. A node with this much spare memory counts as
-/// having room for one.
-const BUILD_BYTES: i64 = 512 * MIB;
+/// What a build is taken to need until it has been measured.
+const FIRST_BUILD_BYTES: i64 = 512 * MIB;
 
-/// A smaller difference in spare memory is not worth the loss of the build cache.
+/// A smaller difference in spare memory is worth the loss of the build cache only if the build
+/// is known to fit then.
 const BUILD_STEP_BYTES: i64 = 256 * MIB;
 
 /// How much a build needs a platform, in ascending order.
@@ -34,12 +33,15 @@ enum Demand {
 /// manager builds the same ones.
 pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) -> BuildPlan {
     let own = state.node(caller).and_then(|node| node.platform()).unwrap_or_default();
+    let measured = wanted.measured_as.as_deref().and_then(|name| room::need_of_build(state, name));
     let mut plan = BuildPlan::default();
     let mut parts = Vec::new();
     for (platform, demand) in demands(state, wanted) {
-        let site = match site(state, &platform) {
+        let site = match site(state, &platform, measured.unwrap_or(FIRST_BUILD_BYTES)) {
             site if !own.admits(&platform) => site,
-            BuildSite::Node { id, name } if wanted.may_move && is_roomier(state, id, caller) => {
+            BuildSite::Node { id, name }
+                if wanted.may_move && is_roomier(state, id, caller, measured) =>
+            {
                 plan.warnings.push(format!(
                     "it is built on node `{name}`, because node `{}` has little free memory",
                     state.node_name(caller)
@@ -73,11 +75,14 @@ pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) ->
 }
 
 /// Whether `own` has no room for a build, and `other` is known to be clearly better off.
-fn is_roomier(state: &State, other: NodeId, own: NodeId) -> bool {
+fn is_roomier(state: &State, other: NodeId, own: NodeId, measured: Option<i64>) -> bool {
     let is_open = |node: &Node| node.takes_tasks() && node.disk_shortage().is_none();
     let spares = room::spare(state, other).zip(room::spare(state, own));
     state.node(other).is_some_and(|node| is_open(node))
-        && spares.is_some_and(|(other, own)| own < BUILD_BYTES && other >= own + BUILD_STEP_BYTES)
+        && spares.is_some_and(|(other, own)| {
+            own < measured.unwrap_or(FIRST_BUILD_BYTES)
+                && (other >= own + BUILD_STEP_BYTES || measured.is_some_and(|need| other >= need))
+        })
 }
 
 /// The platforms in the user's order, or else sorted.
@@ -114,15 +119,15 @@ fn demands_of(state: &State, user: &ImageUser) -> Vec<(Platform, Demand)> {
 
 /// The node that builds for a platform. The choice stays the same while that node has room, because
 /// it has the cache.
-fn site(state: &State, platform: &Platform) -> BuildSite {
+fn site(state: &State, platform: &Platform, need: i64) -> BuildSite {
     let nodes = state.nodes().map(|node| &**node);
     let is_of_kind = |node: &&Node| node.platform().is_some_and(|own| own.admits(platform));
     let nodes: Vec<&Node> = nodes.filter(is_of_kind).collect();
     let is_up = |node: &Node| node.status.state == NodeState::Ready && !node.is_shutting_down();
     let able = nodes.iter().filter(|node| node.is_builder() && is_up(node));
     let best = able.min_by_key(|node| {
-        let spare = room::spare(state, node.id).map_or(BUILD_BYTES, |it| it.min(BUILD_BYTES));
-        let steps = Reverse(spare.div_euclid(BUILD_STEP_BYTES));
+        let lack = room::spare(state, node.id).map_or(0, |spare| need.saturating_sub(spare).max(0));
+        let steps = lack.unsigned_abs().div_ceil(BUILD_STEP_BYTES.unsigned_abs());
         (
             node.disk_shortage().is_some(),
             steps,
@@ -303,7 +308,12 @@ mod tests {
         ] {
             let constraints = constraint.split_whitespace().map(str::to_owned).collect();
             let services = vec![ImageUser { constraints, ..ImageUser::default() }];
-            let wanted = WantedBuild { platforms: platforms(named), services, may_move: true };
+            let wanted = WantedBuild {
+                platforms: platforms(named),
+                services,
+                may_move: true,
+                measured_as: None,
+            };
             let plan = plan_build(&cluster(nodes), NodeId::from_bits(1), &wanted);
             let parts = plan.parts.iter().map(|BuildPart { platform, site }| {
                 let place = match site {
@@ -322,21 +332,28 @@ mod tests {
 
     #[test]
     fn a_build_leaves_a_full_node_only_for_a_trusted_one_with_clearly_more_room() {
-        for (nodes, free_mib, leaves) in [
-            ("amd64:M amd64:M", [100, 600], true),
-            ("amd64:M amd64:W", [100, 600], false),
-            ("amd64:M amd64:M", [100, 300], false),
-            ("amd64:M amd64:B", [600, 1_000], false),
+        for (nodes, free_mib, need_mib, leaves) in [
+            ("amd64:M amd64:M", [100, 600], None, true),
+            ("amd64:M amd64:W", [100, 600], None, false),
+            ("amd64:M amd64:M", [100, 300], None, false),
+            ("amd64:M amd64:B", [600, 1_000], None, false),
+            ("amd64:M amd64:B", [100, 600], Some(50_i64), false),
+            ("amd64:M amd64:M", [100, 300], Some(200), true),
+            ("amd64:M amd64:M", [600, 1_000], Some(900), true),
         ] {
             let mut readings = Readings::default();
             for (mib, number) in free_mib.into_iter().zip(1..) {
-                let reading = MemoryReading { available_bytes: mib * MIB, ..Default::default() };
+                let builds =
+                    BTreeMap::from_iter(need_mib.map(|need| ("web".to_owned(), need * MIB)));
+                let reading =
+                    MemoryReading { available_bytes: mib * MIB, builds, ..Default::default() };
                 readings.nodes.insert(NodeId::from_bits(number), reading.into());
             }
             let state = cluster(nodes).with_readings(readings.into());
             let wanted = WantedBuild {
                 services: vec![ImageUser::default()],
                 may_move: true,
+                measured_as: Some("web".to_owned()),
                 ..Default::default()
             };
             let plan = plan_build(&state, NodeId::from_bits(1), &wanted);

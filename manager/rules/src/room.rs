@@ -72,6 +72,11 @@ fn need_of_namesakes(state: &State, service: &Service) -> Option<i64> {
     namesakes.filter_map(|other| state.readings().needs.get(&other.id).copied()).min()
 }
 
+/// What the build of an image of this repository is expected to use, if any node has measured it.
+pub(crate) fn need_of_build(state: &State, repository: &str) -> Option<i64> {
+    state.readings().nodes.values().filter_map(|it| it.builds.get(repository).copied()).max()
+}
+
 /// What the node can give to further tasks, once those that it has are all running. It is negative
 /// if they do not fit, and `None` if the node was not measured.
 pub fn spare(state: &State, node_id: NodeId) -> Option<i64> {

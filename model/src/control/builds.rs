@@ -13,6 +13,9 @@ pub struct WantedBuild {
     /// Another node of the same platform may build it, if the asking one is short of memory.
     #[serde(default, with = "crate::codec::Added::<10, 427>")]
     pub may_move: bool,
+    /// The repository of its image, under which nodes have measured its earlier runs.
+    #[serde(default, with = "crate::codec::Added::<10, 641>")]
+    pub measured_as: Option<String>,
 }
 
 /// A service that is to run the image.

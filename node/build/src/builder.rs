@@ -12,6 +12,7 @@ use crate::job::{Job, Slot};
 use crate::kept_context;
 use crate::options::{BuildOptions, CachePlace, Progress, StepEvent};
 use crate::outline;
+use crate::peak::Peak;
 use crate::plan::Plan;
 use crate::turns::{Requester, TURN_TIME_MAX, Turn, Turns, within};
 use crate::workspace::Workspace;
@@ -280,6 +281,7 @@ impl Builder {
                 .await
                 .ok_or(BuildError::Cancelled)??;
             let Build { options, context, plan, more } = build;
+            let measured_as = options.measured_as.clone();
             let mut job = Job {
                 engine: &self.engine,
                 workspace: &self.workspace,
@@ -290,6 +292,7 @@ impl Builder {
                 containers: Semaphore::new(RUNS_AT_ONCE_MAX),
                 leases: Mutex::default(),
                 emptied_mounts: Mutex::default(),
+                peak: Peak::default(),
                 options,
                 context,
                 plan,
@@ -303,6 +306,9 @@ impl Builder {
             } else {
                 building.await
             };
+            if let Some((name, bytes)) = measured_as.zip(job.peak.bytes()) {
+                self.engine.build_needs().note(name.repository(), bytes);
+            }
             drop(job);
             if let Err(err) = self
                 .prune(PruneOptions {

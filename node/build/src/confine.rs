@@ -53,6 +53,7 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
         user: _,
         contexts,
         names,
+        measured_as,
         cache_from,
         cache_to,
         pushes,
@@ -62,7 +63,7 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
         host,
         scope: own_scope,
     } = options;
-    names.iter().try_for_each(|name| check_name(&scope.stack, name))?;
+    names.iter().chain(measured_as.iter()).try_for_each(|name| check_name(&scope.stack, name))?;
     refuse(*allow_insecure, "`--allow security.insecure`")?;
     refuse(*allow_host_network, "`--allow network.host`")?;
     // A layout names its blobs by digest, and those that the node has are not asked for.

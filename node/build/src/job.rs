@@ -13,6 +13,7 @@ use crate::import::{self, CachedStep, HOLDER, StepSource};
 use crate::key::{CacheKey, StepInputs, in_stack};
 use crate::options::{BuildOptions, NamedContext, Progress, StepEvent};
 use crate::origin;
+use crate::peak::Peak;
 use crate::plan::Plan;
 use crate::stage::Stage;
 use crate::workspace::Workspace;
@@ -54,6 +55,7 @@ pub(crate) struct Job<'a> {
     pub(crate) leases: Mutex<Vec<ImageLease>>,
     /// The keys of the cache mounts that `--no-cache` has emptied so far.
     pub(crate) emptied_mounts: Mutex<BTreeSet<Digest>>,
+    pub(crate) peak: Peak,
 }
 
 /// A stage runs only once another one wants it.

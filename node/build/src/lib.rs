@@ -8,7 +8,7 @@
 //!
 //! * `builder` has the entry points. `plan` finds the stages of a Dockerfile, `solve` runs them,
 //!   and `finish` turns the result into an image.
-//! * `run` and `copy` carry out the instructions that make layers.
+//! * `run` and `copy` carry out the instructions that make layers. `peak` measures their memory.
 //! * `key` computes cache keys, and `cache` keeps the results of earlier steps. `import` and
 //!   `export` exchange them with other caches.
 //! * `kept_context` keeps the last context of a far client in that cache, so that it sends only
@@ -60,6 +60,7 @@ mod mounts;
 mod options;
 mod origin;
 mod outline;
+mod peak;
 mod plan;
 mod provenance;
 mod run;

@@ -30,6 +30,9 @@ pub struct BuildOptions {
     /// too, and `cache_from` replaces the node's own cache.
     pub is_classic: bool,
     pub names: Vec<Reference>,
+    /// The node remembers the build's memory under the repository of this name. It is not taken
+    /// from `names`, because a part that is built for another node has none.
+    pub measured_as: Option<Reference>,
     /// The result is only exported or built upon, and does not appear among the images.
     pub unlisted: bool,
     pub args: Variables,

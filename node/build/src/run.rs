@@ -222,13 +222,20 @@ pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Res
         )));
     }
     let mut tail = Vec::new();
-    while let Some(chunk) = job.unless_cancelled(output.next()).await?.transpose()? {
-        tail.extend_from_slice(&chunk.bytes);
-        tail.drain(..tail.len().saturating_sub(TAIL_BYTES_MAX));
-        job.emit(stage.step, StepEvent::Output(chunk)).await?;
-    }
-    let code = job.unless_cancelled(end).await?.exit_code;
+    let step = async {
+        while let Some(chunk) = job.unless_cancelled(output.next()).await?.transpose()? {
+            tail.extend_from_slice(&chunk.bytes);
+            tail.drain(..tail.len().saturating_sub(TAIL_BYTES_MAX));
+            job.emit(stage.step, StepEvent::Output(chunk)).await?;
+        }
+        job.unless_cancelled(end).await
+    };
+    let code = job.peak.during(engine, id, step).await?.exit_code;
     let info = engine.inspect(&name).await?;
+    if info.state.memory_kill.is_some_and(|kill| kill.shortage == Shortage::Server) {
+        // The step has never reached its peak, which is more than this node can give.
+        job.peak.raise(engine.node_group().memory().available_bytes);
+    }
     let kill = info.state.memory_kill.map(|kill| kill_note(kill.shortage));
     if code != 0 {
         let tail = String::from_utf8_lossy(&tail);

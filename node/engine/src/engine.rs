@@ -1,6 +1,7 @@
 //! The engine's start and end.
 
 use crate::actors::Arbiters;
+use crate::build_needs::BuildNeeds;
 use crate::container::boot::StartAtBoot;
 use crate::container::directory::Directory;
 use crate::container::env::Env;
@@ -34,6 +35,7 @@ pub(crate) struct Engine {
     pub(crate) supervisor: Addr<Supervisor>,
     pub(crate) images: Addr<ImageActor>,
     pub(crate) facts: HostFacts,
+    pub(crate) build_needs: BuildNeeds,
     arbiters: Arc<Arbiters>,
 }
 
@@ -41,12 +43,7 @@ impl Engine {
     pub(crate) async fn start(options: EngineOptions) -> Result<Self> {
         let policy = Arc::new(Policy::load(options.containers.clone())?);
         let containers_dir = options.data_root.join("containers");
-        disk::create_dir_all(&options.data_root, 0o711)?;
-        // Images and containers can create set-user-ID programs and device nodes here.
-        for name in ["containers", "images", "mounts", "volumes"] {
-            disk::ensure_private_dir(&options.data_root.join(name))?;
-        }
-        disk::create_dir_all(&options.run_root, 0o711)?;
+        make_folders(&options)?;
         let images = open_images(&options).await?;
         let volume_dir = VolumeDir::open(options.data_root.join("volumes"))?;
         let volumes = volume_dir.load()?;
@@ -105,6 +102,7 @@ impl Engine {
             env,
             supervisor,
             facts,
+            build_needs: BuildNeeds::default(),
             arbiters,
         };
         engine.recover().await?;
@@ -182,6 +180,16 @@ impl Engine {
 
 /// Where Docker looks for the authorities of single registries: `HOST[:PORT]/*.crt`.
 const REGISTRY_CERTS_DIR: &str = "/etc/docker/certs.d";
+
+fn make_folders(options: &EngineOptions) -> Result<()> {
+    disk::create_dir_all(&options.data_root, 0o711)?;
+    // Images and containers can create set-user-ID programs and device nodes here.
+    for name in ["containers", "images", "mounts", "volumes"] {
+        disk::ensure_private_dir(&options.data_root.join(name))?;
+    }
+    disk::create_dir_all(&options.run_root, 0o711)?;
+    Ok(())
+}
 
 async fn open_images(options: &EngineOptions) -> Result<ImageStore> {
     let store = ImageStoreOptions {

@@ -30,6 +30,7 @@
 //! * `volume/gates.rs` is the only place that keeps a container from starting on a volume.
 
 mod actors;
+mod build_needs;
 mod clock;
 pub mod config;
 mod container;
@@ -50,6 +51,7 @@ mod policy;
 pub mod requests;
 mod volume;
 
+pub use build_needs::BuildNeeds;
 pub use clock::parse_time;
 pub use config::defaults::ContainerDefaults;
 pub use config::driver::Driver;

@@ -25,12 +25,14 @@ pub(crate) async fn read(
     let running = engine.list_shared(ListFilter::default()).await.map_err(|err| failed(&err))?;
     let sample = recorder.latest().borrow().clone();
     let group = engine.node_group().clone();
+    let builds = engine.build_needs().all();
     let reading = shoal_spawn::spawn_blocking(move || {
         let memory = group.memory();
         MemoryReading {
             total_bytes: memory.total_bytes.cast_signed(),
             available_bytes: memory.available_bytes.cast_signed(),
             tasks: of_tasks(running, &sample),
+            builds,
         }
     });
     reading.await.map_err(|err| failed(&err))

@@ -189,4 +189,7 @@ pub(crate) struct BuildArgs {
     /// For the build of a deployment.
     #[arg(skip)]
     pub(crate) filter: Option<crate::checkout::ContextFilter>,
+    /// The repository under which the builder remembers the memory of a deployment's build.
+    #[arg(skip)]
+    pub(crate) measured_as: Option<String>,
 }

@@ -325,6 +325,7 @@ fn query(client: &Client, args: &BuildArgs) -> Result<Value> {
     }
     Ok(json!({
         "stack": args.stack,
+        "measuredas": args.measured_as,
         "target": args.target,
         "skipunused": true,
         "buildargs": variables,

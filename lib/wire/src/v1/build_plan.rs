@@ -36,6 +36,9 @@ objects! {
         services: Vec<ImageUser>,
         /// Another node of the same platform may build it, if this one is short of memory.
         may_move: bool,
+        /// The repository of its image, such as `docker.io/library/web`. The plan goes by the
+        /// memory of earlier builds that had this in their parameter `measuredas`.
+        measured_as: Option<String>,
     }
 
     /// A service that is to run an image.

@@ -139,8 +139,12 @@ fn measure(world: &mut World, nodes: &[(&str, i64)]) {
         let used = TaskMemory { bytes: 220 << 20, is_warming_up: false };
         let here = world.running().filter(|task| task.node_id == Some(id));
         let tasks = here.map(|task| (task.id, used)).collect();
-        let reading =
-            MemoryReading { total_bytes: 1_000 << 20, available_bytes: *free_mib << 20, tasks };
+        let reading = MemoryReading {
+            total_bytes: 1_000 << 20,
+            available_bytes: *free_mib << 20,
+            tasks,
+            ..MemoryReading::default()
+        };
         readings.nodes.insert(id, Arc::new(reading));
     }
     room::learn(&world.state, &mut readings);

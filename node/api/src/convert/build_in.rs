@@ -47,6 +47,11 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
             && params.get("version") != Some("2")
             && platforms.len() < 2,
         names: names.map(shoal_engine::new_tag).collect::<Result<_, _>>()?,
+        measured_as: params
+            .get("measuredas")
+            .filter(|name| !name.is_empty())
+            .map(shoal_engine::new_tag)
+            .transpose()?,
         // `--build-arg NAME` without such a variable leaves the default in place.
         args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
         labels: json_param(params, "labels")?,

@@ -341,6 +341,11 @@ impl EngineHandle {
         &self.engine.env.node_group
     }
 
+    /// The memory that builds have needed on this node.
+    pub fn build_needs(&self) -> &crate::build_needs::BuildNeeds {
+        &self.engine.build_needs
+    }
+
     /// Removes a container.
     ///
     /// # Errors

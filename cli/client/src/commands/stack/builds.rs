@@ -183,12 +183,10 @@ fn wanted(due: &DueBuild, services: &[Service]) -> WantedBuild {
     let services: Vec<_> = users.collect();
     // As in Compose, the `platform` of a service counts for more than DOCKER_DEFAULT_PLATFORM.
     let has_own = services.iter().any(|user| !user.platforms.is_empty());
-    let platforms = if has_own && due.build.platforms.is_empty() {
-        Vec::new()
-    } else {
-        arguments(&due.build).platform
-    };
-    WantedBuild { platforms, services, may_move: true }
+    let args = arguments(&due.build);
+    let platforms =
+        if has_own && due.build.platforms.is_empty() { Vec::new() } else { args.platform };
+    WantedBuild { platforms, services, may_move: true, measured_as: args.measured_as }
 }
 
 /// The platforms that the builds give the services' images, where the plan names any.

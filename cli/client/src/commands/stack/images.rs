@@ -65,6 +65,7 @@ pub(super) fn arguments(build: &Build) -> BuildArgs {
         dockerfile: build.dockerfile.clone(),
         tag: build.tags.clone(),
         stack: first_name.as_ref().and_then(stack_of),
+        measured_as: first_name.as_ref().map(Reference::repository),
         target: build.target.clone(),
         build_arg: pairs(&build.args),
         label: pairs(&build.labels),

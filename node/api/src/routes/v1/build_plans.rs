@@ -70,7 +70,12 @@ fn read_build(build: wire::WantedBuild) -> ApiResult<WantedBuild> {
         platforms: user.platforms.into_iter().map(platform).collect(),
         volumes: user.volumes,
     });
-    Ok(WantedBuild { platforms, services: services.collect(), may_move: build.may_move })
+    Ok(WantedBuild {
+        platforms,
+        services: services.collect(),
+        may_move: build.may_move,
+        measured_as: build.measured_as,
+    })
 }
 
 fn write_plan(BuildPlan { parts, warnings }: BuildPlan) -> wire::BuildPlan {
