@@ -119,16 +119,24 @@ pub fn fits(state: &State, service_id: ServiceId, node_id: NodeId) -> bool {
     spare(state, node_id).is_none_or(|spare| spare >= need(state, service_id))
 }
 
-/// Whether the node has room for the tasks that would follow these volumes to it.
+/// Whether the node has room for the tasks that would follow these volumes to it, beside those of
+/// the volumes that are on their way to it already.
 pub fn fits_users<'a>(
     state: &State,
     volumes: impl Iterator<Item = &'a Volume>,
     node_id: NodeId,
 ) -> bool {
     let mut needs = BTreeMap::new();
-    for volume in volumes.filter(|volume| volume.node_id != node_id) {
-        for (service, task) in state.volume_claimants(volume) {
-            needs.insert(task.id, need(state, service.id));
+    let mut add = |volume: &Volume| {
+        if volume.node_id != node_id {
+            let users = state.volume_claimants(volume).into_iter();
+            needs.extend(users.map(|(service, task)| (task.id, need(state, service.id))));
+        }
+    };
+    volumes.for_each(&mut add);
+    for volume in state.volumes_concerning(node_id) {
+        if volume.status.operation.as_ref().is_some_and(|it| it.target == node_id) {
+            add(volume);
         }
     }
     spare(state, node_id).is_none_or(|spare| spare >= needs.values().sum::<i64>())

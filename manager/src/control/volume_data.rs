@@ -29,6 +29,7 @@ impl Handler for ReplaceVolumeData {
             await_silence(context, self.volume_id).await;
         }
         let decide = |state: &State| {
+            let state = &context.gauge.attach(state);
             let is_missing = state
                 .volume(self.volume_id)
                 .is_some_and(|volume| context.volume_feeds.is_missing(volume));

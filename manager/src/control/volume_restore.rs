@@ -39,7 +39,7 @@ impl Handler for RestoreVolumes {
             let decide = |state: &State| {
                 let is_missing = &|volume: &Volume| context.volume_feeds.is_missing(volume);
                 let leader = Leader { now: context.clock.now(), ids: &*context.ids, is_missing };
-                Ok(decide(leader, state, &self, named))
+                Ok(decide(leader, &context.gauge.attach(state), &self, named))
             };
             let outcome = context.propose_decided(&*context.fresh_view().await?, decide).await?;
             all.decisions.extend(outcome.decisions);

@@ -12,6 +12,11 @@ mod ci {
     }
 
     #[test]
+    fn root_builds_and_volumes_go_where_there_is_room() {
+        with_cluster(1, 2, async |test| tell(test, "releases/room_elsewhere", &[]).await);
+    }
+
+    #[test]
     fn root_a_folder_knows_where_it_goes_and_another_checkout_changes_nothing() {
         with_cluster(1, 0, async |test| tell(test, "releases/checkouts", &[]).await);
     }

@@ -1,11 +1,16 @@
 //! Starts on nodes that are short of memory.
 
 use super::scripts::step;
+use super::stacks::{LONG, PRUNE, deploy, service};
+use super::volume_steps::find;
 use super::world::World;
 use crate::loops::forecast::Forecast;
+use shoal_model::StackId;
+use shoal_model::command::{Object, StoreAction};
 use shoal_model::readings::{MemoryReading, TaskMemory};
 use shoal_model::route::RouteSpec;
 use shoal_model::route_defaults::Defaults;
+use shoal_model::stack::DeployOptions;
 use shoal_rules::room;
 use std::sync::Arc;
 
@@ -107,6 +112,85 @@ fn a_forecast_makes_the_same_compromise() {
     copy.apply(vec![shoal_rules::service::written(shoal_model::Service::clone(&web))]).unwrap();
     while copy.step().unwrap() {}
     assert_eq!(copy.serving_min[&web.id], 0);
+}
+
+#[test]
+fn a_new_preview_needs_what_its_namesake_does() {
+    for (free_mib, node, is_noted) in [(300, "c", false), (50, "b", true)] {
+        let mut world = World::new();
+        play(&mut world, "node a, service live_web 1, node b, node c");
+        measure(&mut world, &[("a", 60), ("b", 200), ("c", free_mib)]);
+        let preview = DeployOptions { expires_after_ms: Some(3_600_000), ..PRUNE };
+        deploy(&mut world, vec![service("shop_web", "1", &[])], preview);
+        add_stack(&mut world, "live");
+        world.wait(LONG);
+        let task = world.running().find(|task| task.service_name == "shop_web").unwrap();
+        assert_eq!(task.node_id, Some(world.node(node)));
+        assert_eq!(note(&world, "shop_web").contains("about 220 MiB"), is_noted);
+    }
+}
+
+#[test]
+fn a_volume_and_its_standby_copy_go_where_its_task_has_room() {
+    for (full, roomy) in [("b", "c"), ("c", "b")] {
+        let [moved, copied] = ["move data", "copies data 1"].map(|request| {
+            let mut world = database();
+            measure(&mut world, &[("a", 300), (full, 200), (roomy, 300)]);
+            play(&mut world, &format!("{request}, wait 10"));
+            world
+        });
+        assert_eq!(find(&moved, "data").node_id, moved.node(roomy));
+        assert_eq!(find(&copied, "data").status.copies[0].node_id, copied.node(roomy));
+    }
+}
+
+#[test]
+fn two_moves_do_not_count_on_the_same_room() {
+    let mut world = World::new();
+    play(
+        &mut world,
+        "node a, service db 1 volume=data, service shop 1 volume=files, node b, wait 1",
+    );
+    measure(&mut world, &[("a", 300), ("b", 300)]);
+    let (files, target) = (find(&world, "files"), world.node("b"));
+    assert!(room::fits_users(&world.state, std::iter::once(&files), target));
+    play(&mut world, "slow b, move data b");
+    assert!(!room::fits_users(&world.state, std::iter::once(&files), target));
+}
+
+#[test]
+fn a_rehearsal_prefers_room_even_on_the_holder_and_runs_without_it() {
+    for ([a, b, c], node) in
+        [([300, 200, 300], "c"), ([300, 200, 200], "a"), ([200, 200, 200], "b")]
+    {
+        let mut world = database();
+        play(&mut world, "secret, schedule data 86400, backup data, wait 5");
+        measure(&mut world, &[("a", a), ("b", b), ("c", c)]);
+        let mut volume = find(&world, "data");
+        volume.policy.backup.as_mut().unwrap().verify = Some("true".to_owned());
+        world.apply(vec![StoreAction::Update(Object::Volume(Box::new(volume)))]);
+        play(&mut world, "wait 10");
+        let rehearsals = find(&world, "data").status.rehearsals;
+        assert_eq!(rehearsals.node_id(), Some(world.node(node)), "{rehearsals:?}");
+    }
+}
+
+/// Three nodes, of which `a` has a task with the volume `data`.
+fn database() -> World {
+    let mut world = World::new();
+    play(&mut world, "node a, node b, node c, btrfs a, btrfs b, btrfs c");
+    play(&mut world, "service db 1 volume=data, wait 1");
+    world
+}
+
+/// Adds the record of a stack whose deployment has ended.
+fn add_stack(world: &mut World, name: &str) {
+    let mut other = World::new();
+    deploy(&mut other, Vec::new(), PRUNE);
+    other.wait(LONG);
+    let mut stack = shoal_model::stack::Stack::clone(other.state.stack_by_name("shop").unwrap());
+    (stack.id, stack.name) = (StackId::MAX, name.to_owned());
+    world.apply(vec![StoreAction::Create(Object::Stack(Box::new(stack)))]);
 }
 
 fn play(world: &mut World, lines: &str) {
