@@ -16,7 +16,6 @@ pub(super) const LABEL: &str = "shoal.rehearsal";
 const OOM_SCORE_ADJ: i64 = 1_000;
 /// The lowest weight for the processors that the kernel takes.
 const CPU_SHARES: u16 = 2;
-const PIDS_MAX: i64 = 4_096;
 
 /// The name of the spare volume for the part with this index.
 pub(super) fn spare_name(order: &RehearsalOrder, index: usize) -> String {
@@ -51,9 +50,6 @@ pub(super) fn task(
     resources.reservations = Default::default();
     resources.limits.memory_bytes = memory_bytes;
     resources.swap_bytes = Some(0);
-    if resources.pids_limit <= 0 {
-        resources.pids_limit = PIDS_MAX;
-    }
     // The output explains a failure, and must not reach the service's collector.
     let options = [("max-size", "1m"), ("max-file", "2")]
         .map(|(key, value)| (key.to_owned(), value.to_owned()));
