@@ -22,10 +22,11 @@ type Trends = BTreeMap<ContainerId, Trend>;
 struct Trend {
     /// What the task needs beyond its reservation.
     excess_bytes: u64,
-    /// Growth counts half as much at each later survey.
+    /// How much the excess has grown lately. Each survey halves this, and adds the new growth.
     growth_bytes: u64,
 }
 
+/// A running task, among the others of its rank.
 struct Peer {
     groups: Groups,
     first_pid: i32,
@@ -45,16 +46,18 @@ pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup) {
                 && last.available_bytes.abs_diff(memory.available_bytes) > step_bytes(memory)
         });
         if is_due {
-            surveyed = Some(memory);
+            let before = surveyed.replace(memory).map(|_| std::mem::take(&mut trends));
             let Ok(entries) = supervisor.send(All).await else { return };
             let infos: Vec<_> = entries.iter().map(|entry| entry.info()).collect();
-            let surveying = shoal_spawn::spawn_blocking(move || survey(&infos, memory, &trends));
+            let surveying =
+                shoal_spawn::spawn_blocking(move || survey(&infos, memory, before.as_ref()));
             trends = surveying.await.unwrap_or_default();
         }
     }
 }
 
-fn survey(infos: &[Arc<ContainerInfo>], memory: Memory, before: &Trends) -> Trends {
+/// Scores the tasks, and returns their new trends. `before` is `None` at a daemon's first survey.
+fn survey(infos: &[Arc<ContainerInfo>], memory: Memory, before: Option<&Trends>) -> Trends {
     let mut trends = Trends::new();
     for rank in [Rank::WithoutData, Rank::WithData] {
         let mut peers = Vec::new();
@@ -65,8 +68,8 @@ fn survey(infos: &[Arc<ContainerInfo>], memory: Memory, before: &Trends) -> Tren
             };
             let reserved_bytes = host.resources.memory_reservation_bytes.unsigned_abs();
             let excess_bytes = groups.needed_bytes().saturating_sub(reserved_bytes);
-            let old = before.get(&info.id).copied().unwrap_or_default();
-            let growth_bytes = old.growth_bytes / 2 + excess_bytes.saturating_sub(old.excess_bytes);
+            let old = before.map(|all| all.get(&info.id).copied().unwrap_or_default());
+            let growth_bytes = growth(old, excess_bytes);
             trends.insert(info.id, Trend { excess_bytes, growth_bytes });
             peers.push(Peer { groups, first_pid: info.state.pid.cast_signed(), growth_bytes });
         }
@@ -81,7 +84,13 @@ fn survey(infos: &[Arc<ContainerInfo>], memory: Memory, before: &Trends) -> Tren
     trends
 }
 
-/// The points that put the grower's largest process a margin ahead of all of its peers'.
+/// What a task has when the daemon starts is no growth: it may have had that for months.
+fn growth(old: Option<Trend>, excess_bytes: u64) -> u64 {
+    old.map_or(0, |old| old.growth_bytes / 2 + excess_bytes.saturating_sub(old.excess_bytes))
+}
+
+/// The points that put the grower's largest process a margin ahead of all of its peers'. For the
+/// kernel, a point weighs as much as a thousandth of the memory.
 fn lead(grower: &Peer, others: &[Peer], memory: Memory) -> i32 {
     if !is_tight(memory) || grower.growth_bytes < step_bytes(memory) / 2 {
         return 0;
@@ -106,6 +115,19 @@ const fn is_tight(memory: Memory) -> bool {
     memory.available_bytes < memory.total_bytes / 2
 }
 
+/// How far the available memory has to move between two surveys.
 fn step_bytes(memory: Memory) -> u64 {
     memory.margin_bytes() / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_steady_task_is_not_blamed_after_a_restart_of_the_daemon() {
+        assert_eq!(growth(None, 280), 0);
+        assert_eq!(growth(Some(Trend::default()), 280), 280);
+        assert_eq!(growth(Some(Trend { excess_bytes: 280, growth_bytes: 40 }), 290), 30);
+    }
 }
