@@ -106,6 +106,7 @@ fn growth(state: &State, reading: &MemoryReading, task: &Task) -> i64 {
     let has = match reading.tasks.get(&task.id) {
         Some(used) if !used.is_warming_up => return 0,
         Some(used) => used.bytes,
+        // It starts only when its predecessor on this node has ended, and takes over that memory.
         None if predecessor(state, task).is_some_and(|old| old.node_id == task.node_id) => {
             return 0;
         }

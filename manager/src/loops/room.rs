@@ -1,5 +1,4 @@
-//! The part of the scheduler's pass that deals with tasks for which it has found no
-//! room.
+//! The part of the scheduler's pass that deals with tasks for which it has found no room.
 
 use shoal_model::command::StoreAction;
 use shoal_model::task::{Refusal, RefusalKind};
@@ -50,7 +49,7 @@ pub(super) fn against_move(
 }
 
 /// One note for each service with a task that is `assigned` to a node without room. The updater
-/// decides about a task that replaces a running one, and speaks for itself.
+/// decides about a task that replaces a running one, and writes its own note.
 pub(super) fn notes(
     state: &State,
     cluster: &Cluster,

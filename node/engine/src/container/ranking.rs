@@ -63,8 +63,8 @@ pub(super) async fn apply(node: &NodeGroup, record: &Arc<ContainerRecord>, dir: 
     .await;
 }
 
-/// Scores the processes of a container that an earlier daemon has started. If that knew no ranks,
-/// the shim gives no score to its execs either.
+/// Scores the processes of a container that an earlier daemon has started. If that daemon was too
+/// old to know ranks, they still have the score zero.
 pub(super) async fn score_adopted(record: &ContainerRecord, dir: &ContainerDir) {
     if record.rank().is_some() {
         let score = score(record);

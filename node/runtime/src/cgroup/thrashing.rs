@@ -43,6 +43,8 @@ impl Thrashing {
         let processes =
             helping.flat_map(|(key, groups)| groups.pids().into_iter().map(move |pid| (*key, pid)));
         let (key, pid) = processes.max_by_key(|(_, pid)| oom_score::sum(*pid))?;
+        // A spared process has at most the score of a database or of a plain container. If one of
+        // those comes first all the same, it is the hog, and this kill would not help.
         let (sum, spared_max) = (oom_score::sum(pid)?, oom_score::of(Rank::WithData).max(0));
         let entries = std::fs::read_dir("/proc").ok()?.flatten();
         let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
