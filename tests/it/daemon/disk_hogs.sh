@@ -50,21 +50,31 @@ hog() {
 }
 stopped='its task was stopped'
 
-# It leaves 60 MiB at once, and then goes on ever more slowly. The database has a temporary file meanwhile.
-hog_with_a_volume() {
-    within db dd if=/dev/zero of=/tmp/sort bs=1M count=5
-    create uploads --stop-signal TERM --stop-grace-period 1m --mount src=uploads,dst=/uploads busybox sh -c '
+# It leaves 60 MiB at once, and then goes on ever more slowly, so that a busy node has time to act.
+fill='free() { df -k / | awk "END { print \$4 }"; }
+    fallocate -l $(($(free) / 1024 - 60))M /large
+    while sleep 1; do head -c $((($(free) - 14000) * 150)) /dev/zero >>/large; done'
+
+hogs_with_volumes() {
+    create uploads --stop-signal TERM --stop-grace-period 1m --mount src=uploads,dst=/uploads -e "FILL=$fill" busybox sh -c '
         trap "echo closed >>/uploads/file; exit" TERM
-        [ ! -e /uploads/file ] || { touch /second; sleep 600 & wait; }
-        echo kept >/uploads/file
-        sleep 10 # A task that fills the disk sooner has to wait for its restart.
-        fallocate -l $(($(df -m / | awk "END { print \$4 }") - 60))M /large
-        while sleep 1; do head -c $(($(df -k / | awk "END { print \$4 - 14000 }") * 200)) /dev/zero >>/file; done'
+        until [ -e /go ]; do sleep 1; done
+        echo written >/uploads/file
+        eval "$FILL"'
+    soon is 1/1 replicas uploads
+    # A dump is killed, and its database is not.
+    local code=0
+    within db busybox sh -c "$fill" || code=$?
+    is 137 echo "$code"
+    nobody_has_suffered
+    within db truncate -s 5M /large
+    soon has_room
+
+    within uploads touch /go
     soon_seconds=180 soon has "service \`uploads\` ($stopped)" status
     soon has 'filling the disk' docker service ps --no-trunc uploads
-    soon within uploads test -e /second
-    is 'closed kept' within uploads sort /uploads/file
-    within db rm /tmp/sort
+    is 'written closed' docker run --rm -v uploads:/uploads busybox cat /uploads/file
+    within db rm /large
     shoal svc rm uploads
     nobody_has_suffered
 }
@@ -73,7 +83,6 @@ hogs() {
     hog fast "$stopped" 'dd if=/dev/zero of=/file bs=1M'
     hog hidden "$stopped" 'exec 3>/file; rm /file; cat /dev/zero >&3'
     soon_seconds=180 hog many "$stopped" 'mkdir /d; cd /d; seq 200000 | xargs touch'
-    hog_with_a_volume
     soon lacks disk_filled status
 
     in_project greedy
@@ -96,6 +105,7 @@ hogs() {
     soon has_room
     soon lacks disk_filled status
     nobody_has_suffered
+    hogs_with_volumes
 }
 
 releases() {

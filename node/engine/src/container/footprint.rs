@@ -153,8 +153,6 @@ fn walk(
 
 /// The open files without a name that are on the disk of the container's layer.
 fn deleted_files(info: &ContainerInfo) -> Option<Vec<Metadata>> {
-    let dir = ContainerDir::at(info.upper_dir.parent()?.to_owned());
-    let cgroups = Bundle::new(dir.bundle()).read_cgroups().ok()?;
     // An overlay has a device number of its own, but reports the size of the disk below it.
     let size = |path: &Path| statvfs(path).ok().map(|disk| disk.blocks());
     let own = size(&info.upper_dir);
@@ -162,10 +160,16 @@ fn deleted_files(info: &ContainerInfo) -> Option<Vec<Metadata>> {
         fs::read_link(link)
             .is_ok_and(|to| to.as_os_str().as_encoded_bytes().ends_with(b" (deleted)"))
     };
-    let all = processes::list(cgroups.first()?, false).into_iter();
+    let all = processes_of(info)?.into_iter();
     let links = all.flat_map(|process| entries(Path::new(&format!("/proc/{}/fd", process.pid))));
     let here = links.filter(is_deleted).filter(|link| size(link) == own);
     Some(here.filter_map(|link| link.metadata().ok()).filter(|file| file.nlink() == 0).collect())
+}
+
+pub(crate) fn processes_of(info: &ContainerInfo) -> Option<Vec<processes::Process>> {
+    let dir = ContainerDir::at(info.upper_dir.parent()?.to_owned());
+    let cgroups = Bundle::new(dir.bundle()).read_cgroups().ok()?;
+    Some(processes::list(cgroups.first()?, false))
 }
 
 /// The log and its rotated files, whose names begin with its own.

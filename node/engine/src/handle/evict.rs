@@ -1,11 +1,16 @@
 //! Holds up and ends containers that fill the disk. No volume is touched.
 
+use crate::container::footprint::processes_of;
 use crate::container::lifecycle::{Evict, ExplainStop, GetShim};
 use crate::error::Result;
 use crate::handle::EngineHandle;
+use crate::info::ContainerInfo;
 use futures_util::future::BoxFuture;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use shoal_model::ContainerId;
 use shoal_runtime::Frozen;
+use std::sync::Arc;
 use std::time::Duration;
 
 impl EngineHandle {
@@ -17,6 +22,34 @@ impl EngineHandle {
             let shim = entry.ask(GetShim("cannot freeze")).await.ok()?;
             shim.freeze(limit).await.ok()
         })
+    }
+
+    /// The sessions of those execs in `info` that have been started. Each exec leads its own.
+    pub async fn exec_sessions(&self, info: &ContainerInfo) -> Vec<i64> {
+        let mut sessions = Vec::new();
+        for id in &info.exec_ids {
+            if let Ok(exec) = self.exec_inspect(id).await
+                && exec.pid != 0
+            {
+                sessions.push(i64::from(exec.pid));
+            }
+        }
+        sessions
+    }
+
+    /// Kills the execs in `info` with their children. Their supervisors reap them, so the
+    /// container's own program notices nothing.
+    pub async fn kill_execs(&self, info: Arc<ContainerInfo>) {
+        let sessions = self.exec_sessions(&info).await;
+        let all = shoal_spawn::spawn_blocking(move || processes_of(&info)).await;
+        for process in all.ok().flatten().unwrap_or_default() {
+            if sessions.contains(&process.session)
+                && let Ok(pid) = i32::try_from(process.pid)
+                && let Err(err) = kill(Pid::from_raw(pid), Signal::SIGKILL)
+            {
+                tracing::debug!(pid, %err, "a process of an exec was not killed");
+            }
+        }
     }
 
     /// Stops a container with its own signal and grace period, and with `reason` as its error.

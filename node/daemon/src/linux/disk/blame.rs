@@ -15,6 +15,24 @@ pub(super) struct Share {
     pub(super) is_current: bool,
 }
 
+/// Who makes the layer of a task with data grow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LayerWriter {
+    /// The writing may be over already.
+    Unknown,
+    /// Perhaps an exec, such as a dump of a database.
+    Exec,
+    /// The task itself: it endangered others at its last count too, and has grown without an exec.
+    Task,
+}
+
+/// What ends of a task with data. Each has the position of the task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LastResort {
+    KillExecs(usize),
+    Stop(usize),
+}
+
 /// A running container.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Suspect {
@@ -24,6 +42,7 @@ pub(super) struct Suspect {
     /// The part of `files` that has a name, with only the growth that is proven. Databases sort in
     /// files without a name, and free those by themselves when a write fails.
     pub(super) layer: Share,
+    pub(super) writer: LayerWriter,
     pub(super) log: Share,
     /// Whether another container that runs has data on the disk.
     pub(super) is_beside_data: bool,
@@ -92,14 +111,23 @@ pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
     found.into_iter().map(|(at, _)| at).collect()
 }
 
-/// The one task with data among the [`fillers`] that has to stop, if any. It may use half of the
-/// floor, unless it is so fast that the node could not stop it in time then.
-pub(super) fn last_resort(suspects: &[Suspect], level: Level, is_fast: bool) -> Option<usize> {
+/// The one task with data among the [`fillers`] that has to give way, if any. It may use half of
+/// the floor, unless it is so fast that the node could not stop it in time then.
+pub(super) fn last_resort(suspects: &[Suspect], level: Level, is_fast: bool) -> Option<LastResort> {
     let limit = if is_fast { level.floor } else { level.floor / 2 };
     let found = fillers(suspects, level).into_iter();
     let left_running = found.filter(|at| suspects[*at].remedy() == DiskRemedy::OnlyNamed);
     let worst = left_running.max_by_key(|at| suspects[*at].share().growth)?;
-    (level.free < limit && suspects[worst].endangers_others(level, is_fast)).then_some(worst)
+    if level.free >= limit || !suspects[worst].endangers_others(level, is_fast) {
+        return None;
+    }
+    // Its own writes fail too by then, and only a stop frees the layer.
+    let is_full = level.free < level.floor / 64;
+    match suspects[worst].writer {
+        LayerWriter::Unknown if !is_full => None,
+        LayerWriter::Exec if !is_full => Some(LastResort::KillExecs(worst)),
+        _ => Some(LastResort::Stop(worst)),
+    }
 }
 
 #[cfg(test)]
@@ -152,13 +180,37 @@ mod tests {
             ("a plain container is worse", 0, true, vec![hog, files(None, 150, 150)], None),
         ] {
             let level = Level { kind: DiskShortage::Space, free, floor: 64 };
-            assert_eq!(last_resort(&suspects, level, is_fast), expected, "{why}");
+            assert_eq!(
+                last_resort(&suspects, level, is_fast),
+                expected.map(LastResort::Stop),
+                "{why}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_dump_does_not_stop_its_database_while_that_can_write() {
+        for (writer, free, expected) in [
+            (LayerWriter::Exec, 5, Some(LastResort::KillExecs(0))),
+            (LayerWriter::Unknown, 5, None),
+            (LayerWriter::Unknown, 0, Some(LastResort::Stop(0))),
+        ] {
+            let level = Level { kind: DiskShortage::Space, free, floor: 64 };
+            let database = Suspect { writer, ..files(DB, 200, 100) };
+            assert_eq!(last_resort(&[database], level, true), expected, "{writer:?}");
         }
     }
 
     fn files(rank: Option<Rank>, held: u64, growth: u64) -> Suspect {
         let files = Share { held, growth, is_current: true };
-        Suspect { rank, files, layer: files, log: Share::default(), is_beside_data: true }
+        Suspect {
+            rank,
+            files,
+            layer: files,
+            writer: LayerWriter::Task,
+            log: Share::default(),
+            is_beside_data: true,
+        }
     }
 
     fn check(free: u64, suspects: &[Suspect], expected: &[(usize, DiskRemedy)]) {

@@ -3,7 +3,9 @@
 //! A thread reads the disk, the more often the less is free. At an alarm the containers are
 //! measured, and those that fill the disk give way. The daemon's own bulk writes ask beforehand.
 
-use super::blame::{Share, Suspect, fillers, first_growth, last_resort, may_stop};
+use super::blame::{
+    LastResort, LayerWriter, Share, Suspect, fillers, first_growth, last_resort, may_stop,
+};
 use super::level::{Alarm, LATELY, Level, PAUSE_MAX, PAUSE_MIN, Trend};
 use super::named::NamedFillers;
 use crate::linux::priority;
@@ -58,6 +60,8 @@ struct Baseline {
     files: u64,
     layer: u64,
     log: u64,
+    /// The size of its layer at the last count, if it endangered others then and had no exec.
+    suspected_at: Option<u64>,
 }
 
 type Baselines = BTreeMap<ContainerId, Baseline>;
@@ -73,9 +77,17 @@ struct Measured {
 impl Baseline {
     /// Once a filler `is_found`, the count begins anew, or its growth would hide the next filler.
     /// That of the layer goes on, because a task with data is named long before it is stopped.
-    fn after(Suspect { files, layer, log, .. }: Suspect, is_found: bool) -> Self {
+    fn after(suspect: Suspect, alarm: Alarm, is_found: bool) -> Self {
+        let Suspect { files, layer, log, writer, .. } = suspect;
+        let is_suspected =
+            writer != LayerWriter::Exec && suspect.endangers_others(alarm.level, alarm.is_fast);
         let start = |share: Share| share.held - if is_found { 0 } else { share.growth };
-        Self { files: start(files), layer: layer.held - layer.growth, log: start(log) }
+        Self {
+            files: start(files),
+            layer: layer.held - layer.growth,
+            log: start(log),
+            suspected_at: is_suspected.then_some(layer.held),
+        }
     }
 }
 
@@ -175,7 +187,7 @@ impl Guard {
         *baselines = running
             .iter()
             .filter(|it| it.is_whole)
-            .map(|it| (it.info.id, Baseline::after(it.suspect, !found.is_empty())))
+            .map(|it| (it.info.id, Baseline::after(it.suspect, alarm, !found.is_empty())))
             .collect();
         // Equals give way together, or the others would take the room that the first one frees.
         let turn = |at: usize| (suspects[at].remedy(), suspects[at].rank);
@@ -189,9 +201,20 @@ impl Guard {
                 join_all(each).await;
             }
         }
-        if let Some(at) = last_resort(&suspects, self.level(alarm), alarm.is_fast) {
-            self.ask_to_stop(running[at].info.id, alarm).await;
-            self.apply(&running[at].info, DiskRemedy::Stopped).await;
+        match last_resort(&suspects, self.level(alarm), alarm.is_fast) {
+            Some(LastResort::KillExecs(at)) => {
+                let info = Arc::clone(&running[at].info);
+                tracing::warn!(
+                    container = info.name,
+                    "killing the execs of a task that fills the disk"
+                );
+                self.engine.kill_execs(info).await;
+            }
+            Some(LastResort::Stop(at)) => {
+                self.ask_to_stop(running[at].info.id, alarm).await;
+                self.apply(&running[at].info, DiskRemedy::Stopped).await;
+            }
+            None => {}
         }
     }
 
@@ -252,16 +275,25 @@ impl Guard {
                 growth: before.map_or(first, |before| held.saturating_sub(before)),
             }
         };
-        let suspect = Suspect {
+        let mut suspect = Suspect {
             rank: info.rank(),
             files: share(files, files.fresh, baseline.map(|it| it.files)),
             // An old file that has changed may only have been rewritten in place.
             layer: share(layer, layer.created, baseline.map(|it| it.layer)),
             log: share(log, log.fresh, baseline.map(|it| it.log)),
+            writer: LayerWriter::Unknown,
             is_beside_data,
         };
-        if alarm.is_fast && suspect.endangers_others(alarm.level, alarm.is_fast) {
-            hold = self.hold(&info).await;
+        if suspect.endangers_others(alarm.level, alarm.is_fast) {
+            if alarm.is_fast {
+                hold = self.hold(&info).await;
+            }
+            let before = baseline.and_then(|it| it.suspected_at);
+            if !self.engine.exec_sessions(&info).await.is_empty() {
+                suspect.writer = LayerWriter::Exec;
+            } else if before.is_some_and(|before| suspect.layer.held > before) {
+                suspect.writer = LayerWriter::Task;
+            }
         }
         Measured { hold: hold.filter(|_| suspect.is_growing(alarm.level)), info, suspect, is_whole }
     }
