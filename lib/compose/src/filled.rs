@@ -28,6 +28,8 @@ pub(crate) struct Variable {
     pub(crate) key: VariableKey,
     pub(crate) value: String,
     pub(crate) origin: Origin,
+    /// The values of the cluster that its line in a file has used.
+    pub(crate) inputs: Vec<Rc<Variable>>,
 }
 
 /// Where a value came from.
@@ -45,6 +47,12 @@ pub(crate) enum Origin {
     Unset,
 }
 
+impl Variable {
+    pub(crate) const fn is_from_cluster(&self) -> bool {
+        matches!(self.origin, Origin::Cluster | Origin::Hidden)
+    }
+}
+
 impl Filled {
     pub(crate) fn plain(text: impl Into<String>) -> Self {
         Self { text: text.into(), ..Self::default() }
@@ -59,7 +67,9 @@ impl Filled {
     /// Makes the whole text the value of one more variable.
     pub(crate) fn into_variable(mut self, key: VariableKey, origin: Origin) -> Self {
         let is_of_command = key.file.is_empty() && OF_COMMAND.contains(&key.name.as_str());
-        let variable = Rc::new(Variable { key, value: self.text.clone(), origin });
+        let all = self.shown.iter().chain(&self.tested);
+        let inputs = all.filter(|it| it.is_from_cluster()).cloned().collect();
+        let variable = Rc::new(Variable { key, value: self.text.clone(), origin, inputs });
         // A line in git is like a text of the Compose file, and keeps the places of its values.
         let keeps_spans = origin == Origin::Git && !self.spans.is_empty();
         if !is_of_command && !keeps_spans && origin != Origin::Unset {

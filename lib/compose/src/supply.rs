@@ -54,6 +54,8 @@ pub(crate) struct Ledger<'a> {
     pub(crate) supply: Option<Supply<'a>>,
     /// `None` for a variable that only secrets use.
     pub(crate) stored: BTreeMap<&'a VariableKey, Option<&'a str>>,
+    /// The stored variables that no admin has set.
+    pub(crate) by_deployers: BTreeSet<&'a VariableKey>,
     pub(crate) deployed: BTreeMap<&'a VariableKey, &'a TextPiece>,
     /// The folder of the first Compose file.
     pub(crate) dir: PathBuf,
@@ -70,8 +72,15 @@ pub(crate) struct Ledger<'a> {
 impl<'a> Ledger<'a> {
     pub(crate) fn new(supply: Supply<'a>) -> Self {
         let all = supply.stored.variables.iter();
+        let by_deployers = all.clone().filter(|it| it.by_deployer).map(|it| &it.key).collect();
         let stored = all.map(|variable| (&variable.key, variable.value.as_deref())).collect();
-        Self { supply: Some(supply), stored, deployed: supply.stored.deployed(), ..Self::default() }
+        Self {
+            supply: Some(supply),
+            stored,
+            by_deployers,
+            deployed: supply.stored.deployed(),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn prefers_stored(&self) -> bool {

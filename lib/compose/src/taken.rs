@@ -176,7 +176,7 @@ impl Survey<'_> {
         pieces
     }
 
-    fn check(&self, node: &Node, Variable { key, value, origin }: &Variable) {
+    fn check(&self, node: &Node, Variable { key, value, origin, .. }: &Variable) {
         let (name, stack) = (&key.name, self.stack);
         let had_value = || match self.ledger.stored.get(key) {
             Some(stored) => *stored != Some(""),
@@ -214,7 +214,7 @@ impl Survey<'_> {
 
     fn note(&mut self, variables: &[Rc<Variable>], usage: Usage) {
         for variable in variables {
-            if matches!(variable.origin, Origin::Cluster | Origin::Hidden) {
+            if variable.is_from_cluster() {
                 let value = || (variable.origin == Origin::Cluster).then(|| variable.value.clone());
                 self.used.entry(variable.key.clone()).or_insert_with(value);
             }
@@ -327,7 +327,7 @@ impl Survey<'_> {
 
     /// Decides what the cluster stores of one variable.
     fn settle(&mut self, variable: &Variable, usage: Usage) {
-        let Variable { key, value, origin } = variable;
+        let Variable { key, value, origin, inputs } = variable;
         let stored = self.ledger.stored.get(key).copied();
         let deployed = self.ledger.deployed.get(key);
         let differs = match (origin, stored) {
@@ -361,6 +361,10 @@ impl Survey<'_> {
             Origin::Environment | Origin::Hidden => return,
         };
         if stored != Some(wanted.as_deref()) {
+            // What is made of a deployer's value must not be stored as an admin's.
+            if inputs.iter().any(|input| self.ledger.by_deployers.contains(&input.key)) {
+                self.used.entry(key.clone()).or_insert_with(|| wanted.clone());
+            }
             request.values.push(TakenVariable { key: key.clone(), value: wanted });
         }
     }

@@ -9,7 +9,7 @@ use shoal_model::control::request::DeployStack;
 use shoal_model::reference::split_tag;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::Item;
-use shoal_model::variables::{Filling, StackVariables, VariableKey};
+use shoal_model::variables::{Filling, StackVariables, TakenVariables, VariableKey};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,9 +55,11 @@ pub(super) fn check<'a>(
 ) -> Result<Chosen<'a>, Failure> {
     let stack = request.name.as_str();
     let mut chosen = Chosen::new();
-    let Some(taken) = request.variables.as_ref().filter(|taken| !taken.used.is_empty()) else {
+    let Some(taken) = request.variables.as_ref() else { return Ok(chosen) };
+    chosen.extend(state.variables_of(stack).into_iter().flat_map(|it| in_due_secrets(it, taken)));
+    if chosen.is_empty() && taken.used.is_empty() {
         return Ok(chosen);
-    };
+    }
     let is_locked = access::is_locked(state, stack);
     let has_deployers = !is_locked && access::has_deployers(state, stack);
     for used in &taken.used {
@@ -87,6 +89,15 @@ pub(super) fn check<'a>(
          would be told:\n{excess}"
     );
     Err(Failure::new(ErrorCode::PermissionDenied, text))
+}
+
+/// The values that the leader itself has put into the version's secrets.
+fn in_due_secrets<'a>(stored: &StackVariables, taken: &'a TakenVariables) -> Chosen<'a> {
+    let due = taken.secrets.iter().filter(|(name, pieces)| {
+        stored.due_secrets.contains(*name) && stored.secrets.get(*name) == Some(*pieces)
+    });
+    let keys = due.flat_map(|(_, pieces)| pieces).filter_map(|piece| piece.variable.as_ref());
+    keys.filter_map(|key| Some((key, *stored.deployers.get(key)?))).collect()
 }
 
 /// An admin runs and overwrites any image that the cluster has, also another stack's.

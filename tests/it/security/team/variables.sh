@@ -155,6 +155,14 @@ refused 'were changed while' overtaken_by shoal
 overtaken_by dan
 is 'MODE admin OTHER deployer' shoal env ls --format '{{.Name}} {{.SetBy}}'
 
+# A deployer's value stays one inside a line of the admin's file, and as the new data of a secret.
+echo 'MODE=with-${OTHER}' >.env
+echo 'secrets: {script: {environment: SCRIPT}}' >>compose.yaml
+SCRIPT=good with 'secrets: [script]' --variables local
+rm .env
+dan env set SCRIPT=evil
+refused 'may have chosen `MODE`, `SCRIPT`' with 'secrets: [script], cap_add: [SYS_ADMIN]'
+
 # A bad release goes back by itself, but not to a password that the database no longer has.
 in_project bank
 cat >compose.yaml <<'END'
