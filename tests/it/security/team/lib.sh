@@ -6,7 +6,7 @@
 team=$PWD/team
 # The clients of the port run in this host's network.
 client_host=manager1
-remote() { nsenter --net="$NETNS/$client_host" timeout 90 "$@" 8>&- 9<&-; }
+remote() { nsenter --net="$NETNS/$client_host" timeout "${remote_seconds:-90}" "$@" 8>&- 9<&-; }
 
 # `open_port FLAG…` opens the access port. It sets `port_address` to manager1's IP:PORT, and saves the root as $team/ca.pem.
 # shellcheck disable=SC2120 # The flags are optional.

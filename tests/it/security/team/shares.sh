@@ -45,7 +45,8 @@ services:
   b: {image: busybox, networks: [$networks]}
 END
 has 'needs the role' as vera post /ui/stacks/shop-2 quadratic.json
-has 'more memory or time' as dan post /ui/stacks/shop-2 quadratic.json
+# The loader's ten seconds of processor time can take minutes beside other tests.
+remote_seconds=280 has 'more memory or time' as dan post /ui/stacks/shop-2 quadratic.json
 as_edit >plain.json <<<'services: {idle: {image: busybox, deploy: {replicas: 0}}}'
 has '"Version":1' as dan post /ui/stacks/shop-2 plain.json
 python3 -c 'import json; print(json.dumps({"Services": [{}] * 50000}))' >empty.json
