@@ -72,14 +72,19 @@ pub(super) fn check<'a>(
     if chosen.is_empty() || (is_rollback && is_locked) {
         return Ok(chosen);
     }
-    let (excess, way_out) = if is_rollback {
-        let first = access::privileged(state, stack, items).into_iter().next();
-        (first.map(|(_, why)| why), "take the earlier version's with `--restore-secrets`")
+    let mut own = taken.used.iter().filter(|(key, _)| chosen.contains_key(key));
+    let excess =
+        if is_rollback || own.all(|(key, value)| is_only_in_env(items, key, value.as_ref())) {
+            access::privileged(state, stack, items).into_iter().next().map(|(_, why)| why)
+        } else {
+            let mut ids = chosen.values().copied().collect::<BTreeSet<_>>().into_iter();
+            let excess = ids.find_map(|id| access::beyond_deployer(state, stack, id, items));
+            excess.or_else(|| foreign_image(state, stack, items, &chosen))
+        };
+    let way_out = if is_rollback {
+        "take the earlier version's with `--restore-secrets`"
     } else {
-        let mut ids = chosen.values().copied().collect::<BTreeSet<_>>().into_iter();
-        let excess = ids.find_map(|id| access::beyond_deployer(state, stack, id, items));
-        let excess = excess.or_else(|| foreign_image(state, stack, items, &chosen));
-        (excess, "give your own in `.env` or with `shoal env set`")
+        "give your own in `.env` or with `shoal env set`"
     };
     let Some(excess) = excess else { return Ok(chosen) };
     let names = Vec::from_iter(chosen.keys().map(ToString::to_string)).join(", ");
@@ -89,6 +94,18 @@ pub(super) fn check<'a>(
          would be told:\n{excess}"
     );
     Err(Failure::new(ErrorCode::PermissionDenied, text))
+}
+
+/// Such a value gets what the containers can do, but chooses no route, port or image. It is looked
+/// for by its text, which another variable may have taken in.
+fn is_only_in_env(items: &[&Item], key: &VariableKey, value: Option<&Redacted<String>>) -> bool {
+    let Some(value) = value else { return false };
+    let fillings = items.iter().filter_map(|item| item.fillings()).flatten();
+    let (env, others): (Vec<&Filling>, Vec<&Filling>) =
+        fillings.partition(|it| it.path.first().is_some_and(|first| first == "environment"));
+    let mut elsewhere = others.into_iter().flat_map(Filling::variables);
+    env.into_iter().flat_map(Filling::variables).any(|(used, _)| used == key)
+        && !elsewhere.any(|(_, piece)| piece.text.0.contains(value.0.as_str()))
 }
 
 /// The values that the leader itself has put into the version's secrets.

@@ -105,7 +105,10 @@ impl Editor<'_> {
     }
 
     fn set(&mut self, key: VariableKey, value: &Redacted<String>) -> Result<(), Failure> {
-        self.setter.sign(&mut self.draft, &key);
+        let is_new = self.draft.values.get(&key).and_then(Option::as_ref) != Some(value);
+        if is_new || self.setter == Setter::Admin {
+            self.setter.sign(&mut self.draft, &key);
+        }
         let StackVariables { stack, values, secrets, due_secrets, .. } = &mut self.draft;
         let mut copy = || {
             self.written_bytes += value.0.len();

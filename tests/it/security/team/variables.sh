@@ -123,6 +123,8 @@ shoal deploy
 refused 'may have chosen `MODE`' with 'cap_add: [SYS_ADMIN]' --variables stored; hides
 MODE=own refused 'may have chosen `HOST`,' with 'x-routes: ["${HOST}:80"]'
 MODE=own refused 'may have chosen `PORT`,' with 'ports: ["${PORT}:80"]'
+with 'ports: ["8099:80"]' --plan
+refused 'may have chosen' with 'environment: [PORT], ports: ["${PORT}:80"]'
 dan env set IMAGE=bank
 refused 'no allowance for image `bank`' with 'build: {dockerfile_inline: FROM busybox}'
 lacks bank docker image ls
@@ -132,7 +134,7 @@ refused 'MODE=hush-one' shoal env accept <<<n
 is deployer shoal env ls --format '{{.SetBy}}'
 shoal env accept <<<y
 # No value blanks out a word of what an admin reviews, and one that is unused hides nothing.
-dan env set SPARE=Variables
+dan env set SPARE=Variables MODE=hush-one
 MODE=/usr/share has 'mounts /usr/share of its node' with 'volumes: ["/usr/share:/s:ro"]' --plan
 got_has 'Variables that change'
 dan env rm SPARE
