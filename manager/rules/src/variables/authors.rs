@@ -126,10 +126,11 @@ fn foreign_image(
 ) -> Option<String> {
     let present = state.services_of_stack(stack);
     let fillings = items.iter().filter_map(|item| item.fillings()).flatten();
-    fillings.filter(|filling| chooses_repository(filling, chosen)).find_map(|filling| {
+    fillings.filter(|filling| chooses_image(filling, chosen)).find_map(|filling| {
         let mut services = items.iter().filter_map(|item| item.service());
         let image = &services.find(|it| it.spec.name == filling.service)?.spec.task.container.image;
-        let name = repository(image);
+        // A node finds an image by its digest, whatever name stands before that.
+        let name = if filling.text().contains('@') { image.as_str() } else { repository(image) };
         let is_known = present.iter().any(|it| repository(&it.spec.task.container.image) == name);
         let is_allowed = matches!(images::proof(state, stack, name), Ok(None));
         (!is_known && !is_allowed).then(|| {
@@ -138,12 +139,13 @@ fn foreign_image(
     })
 }
 
-/// Whether a deployer's value is more of an image's name than its tag or its digest.
-fn chooses_repository(filling: &Filling, chosen: &Chosen<'_>) -> bool {
+/// Whether a deployer's value is more of an image's name than its tag.
+fn chooses_image(filling: &Filling, chosen: &Chosen<'_>) -> bool {
     if filling.path != ["image"] {
         return false;
     }
-    let end = repository(&filling.text()).len();
+    let text = filling.text();
+    let end = if text.contains('@') { text.len() } else { repository(&text).len() };
     let mut start = 0;
     filling.pieces.iter().any(|piece| {
         let is_in_name = start < end;
@@ -166,7 +168,9 @@ mod tests {
         let key = VariableKey::default();
         for (before, value, expected) in [
             ("shop:", "2", false),
-            ("host:5000/shop@", "sha256:ab", false),
+            ("host:5000/shop:", "2", false),
+            ("shop@", "sha256:ab", true),
+            ("shop:", "2@sha256:ab", true),
             ("", "bank:2", true),
             ("shop", "-admin", true),
             ("host:", "5000/bank", true),
@@ -177,7 +181,7 @@ mod tests {
             });
             let path = vec!["image".to_owned()];
             let filling = Filling { service: String::new(), path, pieces: pieces.into() };
-            assert_eq!(chooses_repository(&filling, &[(&key, None)].into()), expected, "{value}");
+            assert_eq!(chooses_image(&filling, &[(&key, None)].into()), expected, "{value}");
         }
     }
 }

@@ -125,6 +125,8 @@ MODE=own refused 'may have chosen `HOST`,' with 'x-routes: ["${HOST}:80"]'
 MODE=own refused 'may have chosen `PORT`,' with 'ports: ["${PORT}:80"]'
 with 'ports: ["8099:80"]' --plan
 refused 'may have chosen' with 'environment: [PORT], ports: ["${PORT}:80"]'
+dan env set IMAGE="busybox@sha256:$(printf %064d 1)"
+refused 'no allowance for image' shoal deploy --resolve-image never
 dan env set IMAGE=bank
 refused 'no allowance for image `bank`' with 'build: {dockerfile_inline: FROM busybox}'
 lacks bank docker image ls
