@@ -145,6 +145,11 @@ pub enum ExitCause {
     Interrupted,
 }
 
+/// The [`ExitRecord::reason`] of a container that its node has stopped to save the disk. Managers
+/// read it, so its words must never change.
+pub const FILLED_DISK: &str =
+    "stopped because it was filling the disk of its node, whose last room is kept for data";
+
 impl ExitRecord {
     /// The program finished by itself with exit code 0.
     pub const fn is_success(&self) -> bool {

@@ -10,7 +10,7 @@ use shoal_model::placement::Move;
 use shoal_model::rank::Shortage;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::{DeploymentState, Stack};
-use shoal_model::task::ExitCause;
+use shoal_model::task::{ExitCause, FILLED_DISK};
 use shoal_model::volume::DataSource;
 use shoal_model::{Node, Service, ServiceMode, Task, TaskState, Timestamp, Volume};
 use shoal_rules::volumes::changes::operation_name;
@@ -79,6 +79,9 @@ fn of_task(old: Option<&Task>, task: &Task, time: Timestamp) -> Option<Event> {
     }
     if let Some(exit) = exit {
         event = event.with("exitCode", exit.exit_code.to_string());
+        if exit.reason == FILLED_DISK {
+            event = event.with("filledDisk", "true");
+        }
         if exit.cause == ExitCause::OutOfMemory {
             event = event.with("oom", "true");
             if let Some(kill) = task.memory_kill() {

@@ -15,10 +15,6 @@ pub const BACK_OFF_MAX: Duration = Duration::from_secs(30);
 /// A run of this length counts as good and resets the back-off.
 pub const GOOD_RUN: Duration = Duration::from_secs(10);
 
-/// The error of a container that was stopped for the sake of the disk. It is stored, and frozen.
-pub const FILLED_DISK: &str =
-    "stopped because it was filling the disk of its node, whose last room is kept for data";
-
 /// The least wait of a task that has filled the disk right at its start, and `times` before that.
 /// Each attempt puts the data on that disk at risk, whatever the restart policy says.
 pub fn wait_after_filling(times: usize) -> Duration {

@@ -73,6 +73,7 @@ hogs_with_volumes() {
     within uploads touch /go
     soon_seconds=180 soon has "service \`uploads\` ($stopped)" status
     soon has 'filling the disk' docker service ps --no-trunc uploads
+    soon has 'because it was filling the disk' shoal events --since 1h --until 0s --service uploads
     is 'written closed' docker run --rm -v uploads:/uploads busybox cat /uploads/file
     within db rm /large
     shoal svc rm uploads

@@ -2,10 +2,10 @@
 //! removed.
 
 use super::{Driver, Held, HeldState};
-use crate::repair::{End, ExitResponse, FILLED_DISK, GOOD_RUN, wait_after_filling};
+use crate::repair::{End, ExitResponse, GOOD_RUN, wait_after_filling};
 use crate::runs::{cause, describe};
 use crate::runtime::{Exit, RuntimeError};
-use shoal_model::task::{EXITS_KEPT_MAX, ExitRecord};
+use shoal_model::task::{EXITS_KEPT_MAX, ExitRecord, FILLED_DISK};
 use shoal_model::{ContainerId, Task, TaskState, Timestamp};
 use std::time::Duration;
 use tokio::time::Instant;

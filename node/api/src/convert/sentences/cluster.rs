@@ -126,6 +126,9 @@ pub(super) fn task(facts: &Facts<'_>) -> Option<Told> {
         "run" => (Neutral, format!("was created{on_node}")),
         "assigned" => (Neutral, format!("was placed{on_node}")),
         "running" => (Neutral, format!("started{on_node}")),
+        "crashed" | "failed" if facts.get("filledDisk").is_some() => {
+            (Bad, format!("was stopped{on_node}, because it was filling the disk"))
+        }
         "crashed" if facts.get("exitCode") == Some("0") => {
             (Warning, format!("ended by itself{on_node}{how}"))
         }

@@ -13,7 +13,6 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use nix::sys::statvfs::{fstatvfs, statvfs};
 use shoal_agent::images::Spread;
-use shoal_agent::repair::FILLED_DISK;
 use shoal_engine::info::MountPointKind;
 use shoal_engine::{
     ContainerInfo, ContainerStatus, DiskAmount, EngineHandle, FileUsage, Footprint, Frozen,
@@ -22,6 +21,7 @@ use shoal_engine::{
 use shoal_model::error::chain;
 use shoal_model::node::{DiskRemedy, DiskShortage};
 use shoal_model::rank::Rank;
+use shoal_model::task::FILLED_DISK;
 use shoal_model::{ContainerId, Timestamp};
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
