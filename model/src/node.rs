@@ -5,7 +5,7 @@ use crate::cluster::Trust;
 use crate::id::BootId;
 use crate::network::{MeshAddress, WireGuardDescription};
 use crate::resources::{GenericResource, GenericResources};
-use crate::{Labels, Meta, NodeId, NodeRole, RaftNodeId, Resources, Timestamp};
+use crate::{Labels, Meta, NodeId, NodeRole, RaftNodeId, Resources, ServiceId, Timestamp};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
@@ -126,7 +126,8 @@ pub struct NodeDescription {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DiskFiller {
     pub name: String,
-    pub is_service: bool,
+    /// `None` for a plain container.
+    pub service_id: Option<ServiceId>,
     pub remedy: DiskRemedy,
 }
 

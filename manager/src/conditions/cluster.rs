@@ -244,14 +244,16 @@ fn unknown_copies(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Fin
 
 /// A service that has been removed fills nothing any more.
 fn disk_filled(inputs: &Inputs<'_>, about: &About, node: &Node, command: &str) -> Option<Finding> {
-    let mut all = node.description.as_ref()?.disk_fillers.iter().filter(|filler| {
-        !filler.is_service || inputs.state.service_by_name(&filler.name).is_some()
-    });
+    let mut all = node
+        .description
+        .as_ref()?
+        .disk_fillers
+        .iter()
+        .filter(|filler| filler.service_id.is_none_or(|id| inputs.state.service(id).is_some()));
     let each = all.clone().filter_map(|filler| {
         let remedy = Sentence::public(filler.remedy);
-        Some(if filler.is_service {
-            let name =
-                Sentence::owned(&filler.name, inputs.state.service_by_name(&filler.name)?.stack());
+        Some(if let Some(id) = filler.service_id {
+            let name = Sentence::owned(&filler.name, inputs.state.service(id)?.stack());
             sentence!("service `{name}` ({remedy})", name, remedy)
         } else {
             let name = Sentence::owned(&filler.name, None);

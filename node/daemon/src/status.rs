@@ -136,7 +136,7 @@ impl Reporter {
         let shortage = *self.disk.shortage().borrow();
         let disk = shortage.map(|it| (Kind::DiskLow, format!("is {it}"), "shoal system df"));
         let memory = (Kind::MemoryLow, "is nearly out of memory".to_owned(), "shoal stats");
-        let plain = self.disk.fillers().into_iter().find(|filler| !filler.is_service);
+        let plain = self.disk.fillers().into_iter().find(|filler| filler.service_id.is_none());
         let filled = plain.filter(|_| shortage.is_some()).map(|filler| {
             (
                 Kind::DiskFilled,

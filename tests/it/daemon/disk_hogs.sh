@@ -77,6 +77,9 @@ hogs_with_volumes() {
     is 'written closed' docker run --rm -v uploads:/uploads busybox cat /uploads/file
     within db rm /large
     shoal svc rm uploads
+    # A new service of that name is not blamed.
+    soon create uploads --replicas 0 busybox true
+    soon lacks '`uploads` (' status
     nobody_has_suffered
 }
 

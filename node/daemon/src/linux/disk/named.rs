@@ -20,7 +20,8 @@ impl NamedFillers {
     pub(super) fn note(&self, info: &ContainerInfo, remedy: DiskRemedy) {
         let service = info.config.owner.task().and(info.config.labels.get(SERVICE_NAME_LABEL));
         let name = service.unwrap_or(&info.name).clone();
-        let filler = DiskFiller { name, is_service: service.is_some(), remedy };
+        let id = service.and(info.config.labels.get("com.docker.swarm.service.id"));
+        let filler = DiskFiller { name, service_id: id.and_then(|id| id.parse().ok()), remedy };
         let mut all = self.0.lock();
         if !all.contains_key(&filler) {
             tracing::warn!(container = info.name, ?remedy, "a container was filling the disk");
@@ -41,7 +42,7 @@ impl NamedFillers {
     /// Forgets the plain containers that have been removed.
     pub(super) async fn forget_removed(&self, engine: &EngineHandle) {
         for filler in self.list() {
-            if !filler.is_service && engine.resolve(&filler.name).await.is_err() {
+            if filler.service_id.is_none() && engine.resolve(&filler.name).await.is_err() {
                 self.0.lock().remove(&filler);
             }
         }
