@@ -144,6 +144,8 @@ pub enum DiskRemedy {
     /// The task had ended already.
     FilesRemoved,
     LogEmptied,
+    /// The task has data, and runs on.
+    ExecKilled,
     Stopped,
 }
 
@@ -152,6 +154,7 @@ impl std::fmt::Display for DiskRemedy {
         f.pad(match self {
             Self::OnlyNamed => "left running",
             Self::FilesRemoved => "the files of an ended task were removed",
+            Self::ExecKilled => "a command in it was killed, and has left unfinished files",
             Self::LogEmptied => "its log was emptied",
             Self::Stopped => "its task was stopped",
         })

@@ -66,6 +66,7 @@ hogs_with_volumes() {
     local code=0
     within db busybox sh -c "$fill" || code=$?
     is 137 echo "$code"
+    soon has 'service `db` (a command in it was killed' status
     nobody_has_suffered
     within db truncate -s 5M /large
     soon has_room

@@ -4,12 +4,14 @@ use crate::container::footprint::processes_of;
 use crate::container::lifecycle::{Evict, ExplainStop, GetShim};
 use crate::error::Result;
 use crate::handle::EngineHandle;
+use crate::host::processes::written_bytes;
 use crate::info::ContainerInfo;
 use futures_util::future::BoxFuture;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use shoal_model::ContainerId;
 use shoal_runtime::Frozen;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,18 +39,12 @@ impl EngineHandle {
         sessions
     }
 
-    /// Kills the execs in `info` with their children. Their supervisors reap them, so the
-    /// container's own program notices nothing.
-    pub async fn kill_execs(&self, info: Arc<ContainerInfo>) {
+    /// Kills those execs in `info` that have written much more than the others, or else all. Their
+    /// supervisors reap their children, so the container's own program notices nothing.
+    pub async fn kill_writing_execs(&self, info: Arc<ContainerInfo>) {
         let sessions = self.exec_sessions(&info).await;
-        let all = shoal_spawn::spawn_blocking(move || processes_of(&info)).await;
-        for process in all.ok().flatten().unwrap_or_default() {
-            if sessions.contains(&process.session)
-                && let Ok(pid) = i32::try_from(process.pid)
-                && let Err(err) = kill(Pid::from_raw(pid), Signal::SIGKILL)
-            {
-                tracing::debug!(pid, %err, "a process of an exec was not killed");
-            }
+        if shoal_spawn::spawn_blocking(move || kill_writers(&info, &sessions)).await.is_err() {
+            tracing::debug!("the daemon ended before an exec was killed");
         }
     }
 
@@ -70,5 +66,23 @@ impl EngineHandle {
     /// It does not end, or its files can't be removed.
     pub fn evict(&self, id: ContainerId, reason: &'static str) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move { self.entry(&id.to_string()).await?.ask(Evict(reason)).await })
+    }
+}
+
+fn kill_writers(info: &ContainerInfo, sessions: &[i64]) {
+    let mut all = processes_of(info).unwrap_or_default();
+    all.retain(|process| sessions.contains(&process.session));
+    let mut written = BTreeMap::<i64, u64>::new();
+    for process in &all {
+        *written.entry(process.session).or_default() += written_bytes(process.pid);
+    }
+    let most = written.values().copied().max().unwrap_or(0);
+    for process in all {
+        if written[&process.session] >= most / 4
+            && let Ok(pid) = i32::try_from(process.pid)
+            && let Err(err) = kill(Pid::from_raw(pid), Signal::SIGKILL)
+        {
+            tracing::debug!(pid, %err, "a process of an exec was not killed");
+        }
     }
 }

@@ -62,6 +62,12 @@ pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
     dirs.filter_map(|dir| describe(&dir, boot)).collect()
 }
 
+/// What a process and its ended children have written to disks. Zero if the kernel does not count.
+pub(crate) fn written_bytes(pid: i64) -> u64 {
+    let counters = read(Path::new(&format!("/proc/{pid}/io")));
+    counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).unwrap_or(0)
+}
+
 fn subdirectories(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));

@@ -203,12 +203,7 @@ impl Guard {
         }
         match last_resort(&suspects, self.level(alarm), alarm.is_fast) {
             Some(LastResort::KillExecs(at)) => {
-                let info = Arc::clone(&running[at].info);
-                tracing::warn!(
-                    container = info.name,
-                    "killing the execs of a task that fills the disk"
-                );
-                self.engine.kill_execs(info).await;
+                self.apply(&running[at].info, DiskRemedy::ExecKilled).await;
             }
             Some(LastResort::Stop(at)) => {
                 self.ask_to_stop(running[at].info.id, alarm).await;
@@ -323,6 +318,10 @@ impl Guard {
     async fn apply(&self, info: &Arc<ContainerInfo>, remedy: DiskRemedy) {
         let failure = match remedy {
             DiskRemedy::OnlyNamed => None,
+            DiskRemedy::ExecKilled => {
+                self.engine.kill_writing_execs(Arc::clone(info)).await;
+                None
+            }
             DiskRemedy::LogEmptied => {
                 let own = Arc::clone(info);
                 shoal_spawn::blocking(move || shoal_engine::empty_log(&own))

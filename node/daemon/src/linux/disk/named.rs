@@ -26,7 +26,7 @@ impl NamedFillers {
         if !all.contains_key(&filler) {
             tracing::warn!(container = info.name, ?remedy, "a container was filling the disk");
         }
-        if remedy == DiskRemedy::Stopped {
+        if matches!(remedy, DiskRemedy::ExecKilled | DiskRemedy::Stopped) {
             all.remove(&DiskFiller { remedy: DiskRemedy::OnlyNamed, ..filler.clone() });
         }
         // A build or a rehearsal reports its own failure, and does not come back.
