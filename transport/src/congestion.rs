@@ -21,6 +21,10 @@ const WIDTH_KNOWN_FOR: Duration = Duration::from_secs(1);
 /// acknowledge them at once.
 const AFTER_PAUSE_FACTOR: u64 = 2;
 
+/// A packet that has queued for this many times the allowed time makes room for no other, so the
+/// queue drains within one round trip.
+const OVERFULL_FACTOR: u32 = 3;
+
 /// The bounds of a connection's congestion window.
 #[derive(Debug, Clone, Copy)]
 pub struct WindowBounds {
@@ -75,7 +79,9 @@ impl Bounded {
     /// one of timely ones doubles it.
     fn move_ceiling(&mut self, now: Instant, sent: Instant, bytes: u64, is_filled: bool) {
         let queued = now.saturating_duration_since(sent).saturating_sub(self.round_trip);
-        if queued > self.bounds.queue_max {
+        if queued > self.bounds.queue_max * OVERFULL_FACTOR {
+            self.ceiling_bytes = self.ceiling().saturating_sub(bytes);
+        } else if queued > self.bounds.queue_max {
             self.ceiling_bytes = self.ceiling().saturating_sub(bytes / 2);
         } else if is_filled {
             self.ceiling_bytes = (self.ceiling() + bytes).min(self.cubic.window());
@@ -162,6 +168,14 @@ mod tests {
             bounded.on_congestion_event(at, at, false, 1_200);
         }
         bounded.window()
+    }
+
+    #[test]
+    fn a_packet_from_an_overfull_queue_makes_room_for_no_other() {
+        let (mut bounded, start) = controller(0, 0);
+        let before = bounded.window();
+        bounded.move_ceiling(start + Duration::from_secs(1), start, 1_200, true);
+        assert_eq!(bounded.window(), before - 1_200);
     }
 
     #[test]
