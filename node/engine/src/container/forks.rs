@@ -9,8 +9,8 @@ use crate::event::Event;
 use crate::event::bus::{self, EventBus};
 use crate::info::ContainerInfo;
 use actix::Addr;
-use shoal_model::ContainerId;
 use shoal_model::rank::{Rank, Shortage};
+use shoal_model::{ContainerId, Timestamp};
 use shoal_runtime::{Groups, NodeGroup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,26 +25,42 @@ const QUIET_PERIOD: Duration = Duration::from_secs(60);
 /// A container with less than this part of the node's processes is not the cause.
 const SHARE_DIVISOR: u64 = 10;
 
-/// The forks that the kernel had refused at the last survey. Depending on its version, it counts
-/// them in the group that has forked, or in the one whose bound was reached.
+/// A container that has reached no new peak for this long is steady, and not the cause either.
+const STEADY_AFTER: Duration = Duration::from_secs(120);
+
+/// What the last survey has found.
 #[derive(Default)]
-struct Refusals {
+struct Known {
     /// By container and first process, which together name one run.
-    of_runs: BTreeMap<(ContainerId, u32), u64>,
-    of_joint_group: u64,
+    runs: BTreeMap<(ContainerId, u32), Holder>,
+    /// Depending on its version, the kernel counts a refused fork in the group that has forked, or
+    /// in the one whose bound was reached.
+    joint_refusals: u64,
 }
 
 /// A running container, as the choice of who gives way sees it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Holder {
     processes: u64,
+    refusals: u64,
+    is_at_own_bound: bool,
     /// False for tasks with data, plain containers, and whatever has stated its own bound.
     gives_way: bool,
+    peak: Peak,
+}
+
+/// The most processes that a run has had. Of two peaks, the later or else the steeper is greater.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Peak {
+    at: Timestamp,
+    /// How far it is above the peak before it.
+    rise: u64,
+    processes: u64,
 }
 
 /// Runs for as long as the engine does.
 pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup, events: Addr<EventBus>) {
-    let mut refusals = Refusals::default();
+    let mut known = Known::default();
     let mut surveyed_at = Instant::now();
     while supervisor.connected() {
         shoal_spawn::beat::pause(LOOK_PERIOD).await;
@@ -54,73 +70,99 @@ pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup, events:
         surveyed_at = Instant::now();
         let Ok(entries) = supervisor.send(All).await else { return };
         let infos: Vec<_> = entries.iter().map(|entry| entry.info()).collect();
-        for event in survey(infos, &node, &mut refusals).await {
+        for event in survey(infos, &node, &mut known).await {
             bus::publish(&events, event).await;
         }
     }
 }
 
-/// Brings `refusals` up to date, frees processes if need be, and returns what there is to report.
-async fn survey(
-    infos: Vec<Arc<ContainerInfo>>,
-    node: &NodeGroup,
-    refusals: &mut Refusals,
-) -> Vec<Event> {
-    let before = std::mem::take(refusals);
+/// Brings `known` up to date, frees processes if need be, and returns what there is to report.
+async fn survey(infos: Vec<Arc<ContainerInfo>>, node: &NodeGroup, known: &mut Known) -> Vec<Event> {
+    let (before, now) = (std::mem::take(known), crate::clock::now());
     let joint = node.without_data();
-    refusals.of_joint_group = joint.refused_forks();
-    let mut is_member_refused = refusals.of_joint_group > before.of_joint_group;
+    known.joint_refusals = joint.refused_forks();
+    let mut is_member_refused = known.joint_refusals > before.joint_refusals;
     let (mut events, mut running) = (Vec::new(), Vec::new());
     for info in infos {
         let Some(groups) = ranking::groups(&info) else { continue };
-        let (run, count) = ((info.id, info.state.pid), groups.refused_forks());
-        let known = before.of_runs.get(&run).copied().unwrap_or(0);
-        refusals.of_runs.insert(run, count);
-        is_member_refused |= count > known && groups.are_below(&joint);
-        if count > 0 && known == 0 && info.rank().is_some() {
-            events.push(refusal(&info, &groups));
+        let run = (info.id, info.state.pid);
+        let old = before.runs.get(&run).copied();
+        let holder = Holder::read(&info, &groups, old, now);
+        let old_refusals = old.map_or(0, |old| old.refusals);
+        is_member_refused |= holder.refusals > old_refusals && groups.are_below(&joint);
+        if holder.refusals > 0 && old_refusals == 0 && info.rank().is_some() {
+            events.push(refusal(&info, holder));
         }
-        running.push((info, groups));
+        known.runs.insert(run, holder);
+        running.push((info, groups, holder));
         tokio::task::yield_now().await;
     }
     let on_node = node.processes();
     if on_node.are_nearly_gone() {
-        events.extend(halve_culprit(&running, on_node.limit));
+        events.extend(halve_culprit(&running, on_node.limit, now));
     } else if is_member_refused && joint.processes().are_nearly_gone() {
-        running.retain(|(_, groups)| groups.are_below(&joint));
-        events.extend(halve_culprit(&running, on_node.limit));
+        running.retain(|(_, groups, _)| groups.are_below(&joint));
+        events.extend(halve_culprit(&running, on_node.limit, now));
     }
     events
 }
 
-fn refusal(info: &ContainerInfo, groups: &Groups) -> Event {
+fn refusal(info: &ContainerInfo, holder: Holder) -> Event {
     tracing::warn!(container_id = %info.id, "a container has reached a bound on processes");
-    let is_at_own_bound = groups.processes().are_nearly_gone();
-    let shortage = if is_at_own_bound { Shortage::Limit } else { Shortage::Unknown };
+    let shortage = if holder.is_at_own_bound { Shortage::Limit } else { Shortage::Unknown };
     info.event("fork_refused").with(Shortage::ATTRIBUTE, shortage.as_str())
 }
 
-fn halve_culprit(running: &[(Arc<ContainerInfo>, Groups)], node_limit: u64) -> Option<Event> {
-    let holders = running.iter().map(|(info, groups)| Holder {
-        processes: groups.processes().used,
-        gives_way: info.rank().is_some_and(|rank| rank < Rank::WithData)
-            && info.config.host.resources.pids_limit == 0,
-    });
-    let (info, groups) = running.get(culprit(&Vec::from_iter(holders), node_limit)?)?;
+fn halve_culprit(
+    running: &[(Arc<ContainerInfo>, Groups, Holder)],
+    node_limit: u64,
+    now: Timestamp,
+) -> Option<Event> {
+    let holders: Vec<_> = running.iter().map(|(_, _, holder)| *holder).collect();
+    let (info, groups, _) = running.get(culprit(&holders, node_limit, now)?)?;
     groups.halve_processes().ok()?;
     tracing::warn!(container_id = %info.id, "killed half of a container's processes");
     Some(info.event("out_of_processes"))
 }
 
-/// The index of the largest holder that gives way. There is none if a spared one has more than all
-/// of those together: that one is the cause then, and would only take what a kill frees.
-fn culprit(holders: &[Holder], node_limit: u64) -> Option<usize> {
+/// The index of the large holder that has grown last. There is none if a spared one has more than
+/// all that give way together: that one is the cause then, and would only take what a kill frees.
+fn culprit(holders: &[Holder], node_limit: u64, now: Timestamp) -> Option<usize> {
     let candidates = holders.iter().enumerate().filter(|(_, it)| it.gives_way);
     let together: u64 = candidates.clone().map(|(_, it)| it.processes).sum();
-    let (index, largest) = candidates.max_by_key(|(_, it)| it.processes)?;
-    let is_cause = largest.processes >= node_limit / SHARE_DIVISOR
-        && holders.iter().all(|it| it.processes <= together);
-    is_cause.then_some(index)
+    let (index, _) = candidates
+        .filter(|(_, it)| it.processes >= node_limit / SHARE_DIVISOR && it.is_growing(now))
+        .max_by_key(|(_, it)| (it.is_held_back(), it.peak))?;
+    holders.iter().all(|it| it.processes <= together).then_some(index)
+}
+
+impl Holder {
+    /// What a run has at its first survey counts as there since its start.
+    fn read(info: &ContainerInfo, groups: &Groups, old: Option<Self>, now: Timestamp) -> Self {
+        let (refusals, own) = (groups.refused_forks(), groups.processes());
+        let at = if old.is_some() { now } else { info.state.started_at.unwrap_or(now) };
+        let old_peak = old.unwrap_or_default().peak;
+        let rise = own.used.saturating_sub(old_peak.processes);
+        Self {
+            processes: own.used,
+            refusals,
+            is_at_own_bound: own.are_at_limit(),
+            gives_way: info.rank().is_some_and(|rank| rank < Rank::WithData)
+                && info.config.host.resources.pids_limit == 0,
+            peak: if rise > 0 { Peak { at, rise, processes: own.used } } else { old_peak },
+        }
+    }
+
+    /// Whether it has grown lately, or only its own bound has stopped it.
+    fn is_growing(self, now: Timestamp) -> bool {
+        now.since(self.peak.at) < STEADY_AFTER || self.is_held_back()
+    }
+
+    /// Whether it wants more than its own bound allows. Such a one goes before any that only grows,
+    /// which may be a healthy task that is starting.
+    const fn is_held_back(self) -> bool {
+        self.is_at_own_bound && self.refusals > 0
+    }
 }
 
 #[cfg(test)]
@@ -128,16 +170,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_task_loses_processes_for_a_hog_that_is_spared() {
-        for (spared, [first, second], expected) in [
-            (20, [300, 400], Some(2)),
-            (350, [300, 250], Some(1)),
-            (750, [150, 10], None),
-            (20, [90, 90], None),
+    fn only_a_large_task_that_grows_loses_processes() {
+        let second = |number| Timestamp::default().plus(Duration::from_secs(number));
+        // Each task has its processes, and the second of its peak.
+        for (case, spared, [one, other], expected) in [
+            ("two forkers", 20, [(300, 900), (400, 900)], Some(2)),
+            ("a forker beside a larger task", 20, [(330, 890), (170, 900)], Some(2)),
+            ("a small forker beside a steady task", 20, [(330, 0), (50, 900)], None),
+            ("a busy database", 350, [(300, 900), (250, 0)], Some(1)),
+            ("a hog that is spared", 750, [(150, 900), (10, 900)], None),
         ] {
-            let holders = [(spared, false), (first, true), (second, true)]
-                .map(|(processes, gives_way)| Holder { processes, gives_way });
-            assert_eq!(culprit(&holders, 1_000), expected, "{holders:?}");
+            let mut holders = vec![Holder { processes: spared, ..Holder::default() }];
+            for (processes, at) in [one, other] {
+                let peak = Peak { at: second(at), rise: processes, processes };
+                holders.push(Holder { processes, peak, gives_way: true, ..Holder::default() });
+            }
+            assert_eq!(culprit(&holders, 1_000, second(900)), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn a_forker_at_its_bound_goes_before_a_task_that_starts() {
+        let usual = Holder { processes: 300, refusals: 1, gives_way: true, ..Holder::default() };
+        let peak = Peak { at: Timestamp(1), rise: 300, processes: 300 };
+        let holders = [Holder { is_at_own_bound: true, ..usual }, Holder { peak, ..usual }];
+        assert_eq!(culprit(&holders, 1_000, peak.at), Some(0));
     }
 }

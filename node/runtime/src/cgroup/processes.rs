@@ -20,6 +20,11 @@ impl Processes {
         self.limit > 0 && self.used * 10 > self.limit * 9
     }
 
+    /// Whether all are taken, but for the few that end when a `fork` fails.
+    pub const fn are_at_limit(self) -> bool {
+        self.limit > 0 && self.used * 100 >= self.limit * 98
+    }
+
     /// Whether the whole node has fewer than one container may have.
     pub fn are_few(self) -> bool {
         self.each_max().is_none_or(|max| self.used < max)
