@@ -538,7 +538,10 @@ impl<'a, 'b> Loader<'a, 'b> {
         let Body::Map(variables) = &mut variables.body else { return Ok(()) };
         for (name, node) in variables.iter_mut().filter(|(_, node)| node.is_null()) {
             let Some(value) = node.source.variables.get(name).cloned() else {
-                node.filled = Some(Rc::new(Filled::named(name, "", Origin::Unset)));
+                // The name may itself be the value of a variable.
+                let mut filled = node.filled.as_deref().cloned().unwrap_or_default();
+                filled.push(Filled::named(name, "", Origin::Unset));
+                node.filled = Some(Rc::new(filled));
                 continue;
             };
             refuse_stored(node, |_, _| true);

@@ -56,6 +56,7 @@ refused '.env differs from what the cluster has for stack shop: PASSWORD, secret
 got_has 'cert differs'; hides
 has 'Env.URL: pg://shop:${PASSWORD}@db' dan deploy --plan; hides
 has 'hush-one@db → pg://shop:hush-old' dan deploy --plan --show-values
+BARE=hush-bare has 'Env.${BARE}' dan deploy --plan -c compose.yaml -c - <<<'services: {web: {environment: ["${BARE}"]}}'; hides
 dan deploy --variables stored
 rm .env cert
 PASSWORD='' refused 'PASSWORD had a value' dan deploy; hides
