@@ -79,7 +79,9 @@ pub(super) fn check<'a>(
         } else {
             let mut ids = chosen.values().copied().collect::<BTreeSet<_>>().into_iter();
             let excess = ids.find_map(|id| access::beyond_deployer(state, stack, id, items));
-            excess.or_else(|| foreign_image(state, stack, items, &chosen))
+            excess
+                .or_else(|| foreign_image(state, stack, items, &chosen))
+                .or_else(|| changed_backups(state, items, &chosen))
         };
     let way_out = if is_rollback {
         "take the earlier version's with `--restore-secrets`"
@@ -90,8 +92,8 @@ pub(super) fn check<'a>(
     let names = Vec::from_iter(chosen.keys().map(ToString::to_string)).join(", ");
     let text = format!(
         "a deployer may have chosen {names}, and this version needs more rights than that deployer \
-         has. Review the values with `shoal env accept -p {stack}`, or {way_out}. The deployer \
-         would be told:\n{excess}"
+         has. Review the values with `shoal env accept -p {stack}`, or {way_out}. What needs \
+         an admin:\n{excess}"
     );
     Err(Failure::new(ErrorCode::PermissionDenied, text))
 }
@@ -115,6 +117,20 @@ fn in_due_secrets<'a>(stored: &StackVariables, taken: &'a TakenVariables) -> Cho
     });
     let keys = due.flat_map(|(_, pieces)| pieces).filter_map(|piece| piece.variable.as_ref());
     keys.filter_map(|key| Some((key, *stored.deployers.get(key)?))).collect()
+}
+
+/// Admins are warned if a deployer reduces backups, but not if their own deployment does.
+fn changed_backups(state: &State, items: &[&Item], chosen: &Chosen<'_>) -> Option<String> {
+    let fillings = items.iter().filter_map(|item| item.fillings()).flatten();
+    let of_backups = fillings.filter(|filling| filling.path.iter().any(|key| key == "x-backup"));
+    let (key, _) =
+        of_backups.flat_map(Filling::variables).find(|(key, _)| chosen.contains_key(*key))?;
+    let mut specs = items.iter().filter_map(|item| Some(&item.service()?.spec));
+    let changed = specs.find(|spec| {
+        let present = state.service_by_name(&spec.name);
+        present.map_or(!spec.volumes.is_empty(), |present| present.spec.volumes != spec.volumes)
+    })?;
+    Some(format!("service `{}`: {key} would set its backups in an admin's name", changed.name))
 }
 
 /// An admin runs and overwrites any image that the cluster has, also another stack's.

@@ -131,7 +131,10 @@ refused 'no allowance for image' shoal deploy --resolve-image never
 dan env set IMAGE=bank
 refused 'no allowance for image `bank`' with 'build: {dockerfile_inline: FROM busybox}'
 lacks bank docker image ls
-dan env rm IMAGE HOST PORT
+dan env set IMAGE=busybox BACKUP=off
+echo 'volumes: {data: {x-backup: "${BACKUP}"}}' >backup.yaml
+refused '`BACKUP` would set its backups' with 'volumes: ["data:/data"]' -c backup.yaml
+dan env rm IMAGE HOST PORT BACKUP
 refused 'only an admin' dan env accept
 refused 'MODE=hush-one' shoal env accept <<<n
 is deployer shoal env ls --format '{{.SetBy}}'
