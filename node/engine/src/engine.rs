@@ -115,7 +115,7 @@ impl Engine {
         let Self { env, supervisor, .. } = self;
         let node = &env.node_group;
         shoal_spawn::spawn(kills::watch_machine(Arc::downgrade(env)));
-        shoal_spawn::spawn(relief::watch(supervisor.clone()));
+        shoal_spawn::spawn(relief::watch(supervisor.clone(), node.clone()));
         shoal_spawn::spawn(growth::watch(supervisor.clone(), node.clone()));
         shoal_spawn::spawn(forks::watch(supervisor.clone(), node.clone(), env.events.clone()));
     }

@@ -9,22 +9,22 @@ use super::supervisor::{All, Supervisor};
 use crate::info::ContainerInfo;
 use actix::Addr;
 use shoal_model::rank::Rank;
-use shoal_runtime::{Groups, Thrashing, memory_stall};
+use shoal_runtime::{Groups, NodeGroup, Thrashing, memory_stall};
 use std::time::{Duration, Instant};
 
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Runs for as long as the engine does, if the kernel measures stalls.
-pub(crate) async fn watch(supervisor: Addr<Supervisor>) {
+pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup) {
     let mut last = (memory_stall(), Instant::now());
     while supervisor.connected() {
         shoal_spawn::beat::pause(LOOK_PERIOD).await;
         let (before, since) = std::mem::replace(&mut last, (memory_stall(), Instant::now()));
         let Some((now, before)) = last.0.zip(before) else { continue };
         let span = since.elapsed().max(LOOK_PERIOD);
-        if let Some(thrashing) = Thrashing::detect(now.saturating_sub(before), span)
-            && relieve(&supervisor, thrashing).await.is_some()
+        if let Some(thrashing) = Thrashing::detect(now.saturating_sub(before), span, &node)
+            && relieve(&supervisor, &node, thrashing).await.is_some()
         {
             // The process takes a moment to free its memory, and that must not cost a second one.
             tokio::time::sleep(LOOK_PERIOD).await;
@@ -34,7 +34,11 @@ pub(crate) async fn watch(supervisor: Addr<Supervisor>) {
 }
 
 /// `None` if nobody has to give way.
-async fn relieve(supervisor: &Addr<Supervisor>, thrashing: Thrashing) -> Option<()> {
+async fn relieve(
+    supervisor: &Addr<Supervisor>,
+    node: &NodeGroup,
+    thrashing: Thrashing,
+) -> Option<()> {
     let entries = supervisor.send(All).await.ok()?;
     let infos: Vec<_> = entries.iter().map(|entry| entry.info()).collect();
     let choice = shoal_spawn::spawn_blocking(move || {
@@ -43,7 +47,8 @@ async fn relieve(supervisor: &Addr<Supervisor>, thrashing: Thrashing) -> Option<
             numbered.filter_map(|(index, info)| Some((index, candidate(info)?))).collect();
         thrashing.victim(&candidates)
     });
-    let (index, pid) = choice.await.ok()??;
+    // The kernel may have killed the hog meanwhile, and the choice is then a healthy task.
+    let (index, pid) = choice.await.ok()?.filter(|_| node.memory_with_swap().is_short())?;
     // A request that has timed out is dropped, so no actor gets a pid that is long out of date.
     let request = entries.get(index)?.address.send(GiveWay { pid });
     tokio::time::timeout(REQUEST_WAIT_MAX, request).await.ok()?.ok()

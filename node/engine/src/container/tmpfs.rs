@@ -70,7 +70,7 @@ impl Baseline {
     /// large enough to give it back.
     fn is_outgrown(&mut self, bytes: u64, memory: Memory) -> bool {
         let margin_bytes = memory.margin_bytes();
-        if memory.available_bytes >= margin_bytes || bytes < self.0 {
+        if !memory.is_short() || bytes < self.0 {
             self.0 = bytes;
         }
         bytes > margin_bytes && bytes - self.0 > margin_bytes / GROWTH_DIVISOR

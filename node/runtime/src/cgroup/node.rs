@@ -58,12 +58,14 @@ impl NodeGroup {
         })
     }
 
-    /// As [`Self::memory`], but free swap and what the builds would give up count as available.
+    /// As [`Self::memory`], but free swap counts as available.
+    pub fn memory_with_swap(&self) -> Memory {
+        self.memory().plus(meminfo_bytes(&read_text(Path::new("/proc/meminfo")), "SwapFree:"))
+    }
+
+    /// As [`Self::memory_with_swap`], and with what the builds would give up.
     pub fn memory_for_tasks(&self) -> Memory {
-        let memory = self.memory();
-        let swap_bytes = meminfo_bytes(&read_text(Path::new("/proc/meminfo")), "SwapFree:");
-        let further_bytes = swap_bytes + self.needed(&self.builds_dir());
-        Memory { available_bytes: memory.available_bytes + further_bytes, ..memory }
+        self.memory_with_swap().plus(self.needed(&self.builds_dir()))
     }
 
     /// The node's processes at this moment, under the limits of the kernel and of its groups.
@@ -162,7 +164,7 @@ impl NodeGroup {
 }
 
 impl Memory {
-    pub(super) fn parse(meminfo: &str) -> Self {
+    fn parse(meminfo: &str) -> Self {
         let bytes = |key: &str| meminfo_bytes(meminfo, key);
         Self { total_bytes: bytes("MemTotal:"), available_bytes: bytes("MemAvailable:") }
     }
@@ -170,6 +172,15 @@ impl Memory {
     /// What must stay available for programs to run well.
     pub fn margin_bytes(self) -> u64 {
         (self.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX)
+    }
+
+    /// Whether less than the margin is available.
+    pub fn is_short(self) -> bool {
+        self.available_bytes < self.margin_bytes()
+    }
+
+    const fn plus(self, bytes: u64) -> Self {
+        Self { available_bytes: self.available_bytes + bytes, ..self }
     }
 
     /// The limit for builds that have `held_bytes` now.

@@ -3,9 +3,9 @@
 //! The kernel kills only when it can reclaim nothing at all. Before that it drops the code of the
 //! running programs and reads it back, over and over, and nothing answers for minutes.
 
-use super::files::{meminfo_bytes, read_text};
+use super::files::read_text;
 use super::groups::Groups;
-use super::node::Memory;
+use super::node::{Memory, NodeGroup};
 use crate::oom_score;
 use shoal_model::rank::Rank;
 use std::path::Path;
@@ -31,8 +31,8 @@ pub fn memory_stall() -> Option<Duration> {
 
 impl Thrashing {
     /// Judges a `span` of time in which [`memory_stall`] has grown by `stall`.
-    pub fn detect(stall: Duration, span: Duration) -> Option<Self> {
-        Self::judge(stall, span, || read_text(Path::new("/proc/meminfo")))
+    pub fn detect(stall: Duration, span: Duration, node: &NodeGroup) -> Option<Self> {
+        Self::judge(stall, span, || node.memory_with_swap())
     }
 
     /// The process of these containers that the kernel would kill first, with its container's key.
@@ -52,13 +52,10 @@ impl Thrashing {
         ahead.all(|other| oom_score::read(other) > Some(spared_max)).then_some((key, pid))
     }
 
-    fn judge(stall: Duration, span: Duration, meminfo: impl FnOnce() -> String) -> Option<Self> {
-        let meminfo = (stall > span / STALL_DIVISOR).then(meminfo)?;
-        let memory = Memory::parse(&meminfo);
+    fn judge(stall: Duration, span: Duration, memory: impl FnOnce() -> Memory) -> Option<Self> {
+        let memory = (stall > span / STALL_DIVISOR).then(memory)?;
         // The code that is being read back counts as available, so that number never reaches zero.
-        let margin = memory.margin_bytes();
-        let left_bytes = memory.available_bytes + meminfo_bytes(&meminfo, "SwapFree:");
-        (left_bytes < margin).then_some(Self { helpful_bytes_min: margin / 2 })
+        memory.is_short().then_some(Self { helpful_bytes_min: memory.margin_bytes() / 2 })
     }
 }
 
@@ -68,21 +65,12 @@ mod tests {
 
     #[test]
     fn neither_a_full_machine_nor_a_slow_one_is_thrashing_unless_it_is_both() {
-        for (stall_ms, available_kib, swap_kib, expected) in [
-            (990, 45_000, 0, true),
-            (400, 9_000, 0, false),
-            (900, 200_000, 0, false),
-            (900, 9_000, 500_000, false),
-        ] {
-            let text = format!(
-                "MemTotal: 1000000 kB\nMemAvailable: {available_kib} kB\nSwapFree: {swap_kib} kB"
-            );
+        for (stall_ms, available_mib, expected) in
+            [(990, 45_u64, true), (400, 9, false), (900, 200, false)]
+        {
+            let memory = Memory { total_bytes: 1 << 30, available_bytes: available_mib << 20 };
             let [stall, span] = [stall_ms, 1_000].map(Duration::from_millis);
-            assert_eq!(
-                Thrashing::judge(stall, span, || text.clone()).is_some(),
-                expected,
-                "{text}"
-            );
+            assert_eq!(Thrashing::judge(stall, span, || memory).is_some(), expected, "{memory:?}");
         }
     }
 }
