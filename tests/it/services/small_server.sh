@@ -67,7 +67,8 @@ forks_leave_processes_to_others() {
     soon has 'could not start a process or a thread: its limit was reached' events
     is 700 of_server without-data/pids.max
     shoal svc update -d --replicas 3 forks
-    soon has 'lost half of its processes' events
+    soon has 'it left no processes to others' events
+    soon has 'it took the last processes' shoal svc ps --no-trunc forks
     shoal run --rm $image sh -c 'seq 50 | while read -r _; do sleep 99 & done'
     database_is_unharmed
     shoal svc rm forks

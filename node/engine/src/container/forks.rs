@@ -3,8 +3,9 @@
 //!
 //! It reads files on its own thread, because a node without processes can start no other.
 
+use super::lifecycle::ExplainStop;
 use super::ranking;
-use super::supervisor::{All, Supervisor};
+use super::supervisor::{All, Entry, Supervisor};
 use crate::event::Event;
 use crate::event::bus::{self, EventBus};
 use crate::info::ContainerInfo;
@@ -13,7 +14,6 @@ use shoal_model::rank::{Rank, Shortage};
 use shoal_model::{ContainerId, Timestamp};
 use shoal_runtime::{Groups, NodeGroup};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const LOOK_PERIOD: Duration = Duration::from_secs(2);
@@ -27,6 +27,9 @@ const SHARE_DIVISOR: u64 = 10;
 
 /// A container that has reached no new peak for this long is steady, and not the cause either.
 const STEADY_AFTER: Duration = Duration::from_secs(120);
+
+const KILL_REASON: &str = "killed because it took the last processes or threads that it shares \
+                           with others: start fewer, or set `--limit-pids`";
 
 /// What the last survey has found.
 #[derive(Default)]
@@ -69,21 +72,21 @@ pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup, events:
         }
         surveyed_at = Instant::now();
         let Ok(entries) = supervisor.send(All).await else { return };
-        let infos: Vec<_> = entries.iter().map(|entry| entry.info()).collect();
-        for event in survey(infos, &node, &mut known).await {
+        for event in survey(entries, &node, &mut known).await {
             bus::publish(&events, event).await;
         }
     }
 }
 
 /// Brings `known` up to date, frees processes if need be, and returns what there is to report.
-async fn survey(infos: Vec<Arc<ContainerInfo>>, node: &NodeGroup, known: &mut Known) -> Vec<Event> {
+async fn survey(entries: Vec<Entry>, node: &NodeGroup, known: &mut Known) -> Vec<Event> {
     let (before, now) = (std::mem::take(known), crate::clock::now());
     let joint = node.without_data();
     known.joint_refusals = joint.refused_forks();
     let mut is_member_refused = known.joint_refusals > before.joint_refusals;
     let (mut events, mut running) = (Vec::new(), Vec::new());
-    for info in infos {
+    for entry in entries {
+        let info = entry.info();
         let Some(groups) = ranking::groups(&info) else { continue };
         let run = (info.id, info.state.pid);
         let old = before.runs.get(&run).copied();
@@ -94,15 +97,15 @@ async fn survey(infos: Vec<Arc<ContainerInfo>>, node: &NodeGroup, known: &mut Kn
             events.push(refusal(&info, holder));
         }
         known.runs.insert(run, holder);
-        running.push((info, groups, holder));
+        running.push((entry, groups, holder));
         tokio::task::yield_now().await;
     }
     let on_node = node.processes();
     if on_node.are_nearly_gone() {
-        events.extend(halve_culprit(&running, on_node.limit, now));
+        events.extend(end_culprit(&running, on_node.limit, now).await);
     } else if is_member_refused && joint.processes().are_nearly_gone() {
         running.retain(|(_, groups, _)| groups.are_below(&joint));
-        events.extend(halve_culprit(&running, on_node.limit, now));
+        events.extend(end_culprit(&running, on_node.limit, now).await);
     }
     events
 }
@@ -113,16 +116,22 @@ fn refusal(info: &ContainerInfo, holder: Holder) -> Event {
     info.event("fork_refused").with(Shortage::ATTRIBUTE, shortage.as_str())
 }
 
-fn halve_culprit(
-    running: &[(Arc<ContainerInfo>, Groups, Holder)],
+/// The whole container ends. With only some of its workers, it would look healthy and not be.
+async fn end_culprit(
+    running: &[(Entry, Groups, Holder)],
     node_limit: u64,
     now: Timestamp,
 ) -> Option<Event> {
     let holders: Vec<_> = running.iter().map(|(_, _, holder)| *holder).collect();
-    let (info, groups, _) = running.get(culprit(&holders, node_limit, now)?)?;
-    groups.halve_processes().ok()?;
-    tracing::warn!(container_id = %info.id, "killed half of a container's processes");
-    Some(info.event("out_of_processes"))
+    let (entry, groups, _) = running.get(culprit(&holders, node_limit, now)?)?;
+    let explaining = entry.address.send(ExplainStop(KILL_REASON));
+    // An actor that is too busy to answer does not save its container.
+    if let Ok(answer) = tokio::time::timeout(LOOK_PERIOD, explaining).await {
+        answer.ok()?.ok()?;
+    }
+    groups.kill_processes();
+    tracing::warn!(container_id = %entry.id, "killed a container for its number of processes");
+    Some(entry.info().event("out_of_processes"))
 }
 
 /// The index of the large holder that has grown last. There is none if a spared one has more than
@@ -170,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_large_task_that_grows_loses_processes() {
+    fn only_a_large_task_that_grows_is_killed() {
         let second = |number| Timestamp::default().plus(Duration::from_secs(number));
         // Each task has its processes, and the second of its peak.
         for (case, spared, [one, other], expected) in [

@@ -5,7 +5,6 @@ use super::files::{CGROUP_ROOT, meminfo_bytes, read_number, read_text, value_of,
 use super::meter::read_counters;
 use super::processes::Processes;
 use crate::oom_score;
-use crate::procfs::start_ticks;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use shoal_model::rank::Rank;
@@ -101,22 +100,12 @@ impl Groups {
         parent.0.iter().all(|above| self.0.iter().any(|dir| dir.starts_with(above)))
     }
 
-    /// Kills the younger half of the processes, and lowers the bound so that they don't come back.
-    /// If an earlier call has freed nothing, because the container reaps no children, all go.
-    ///
-    /// # Errors
-    /// The kernel refuses the bound. Nothing is killed then.
-    pub fn halve_processes(&self) -> io::Result<()> {
-        let Processes { used, limit } = self.processes();
-        let is_over_bound = limit > 0 && used > limit;
-        self.set_processes_max(used / 2)?;
-        let mut pids = self.pids();
-        pids.sort_by_cached_key(|pid| (start_ticks(pid.cast_unsigned()).unwrap_or(0), *pid));
-        for pid in pids.iter().skip(if is_over_bound { 0 } else { pids.len() / 2 }) {
+    /// Kills all processes, and so ends the container.
+    pub fn kill_processes(&self) {
+        for pid in self.pids() {
             // The process may have ended by now.
-            kill(Pid::from_raw(*pid), Signal::SIGKILL).ok();
+            kill(Pid::from_raw(pid), Signal::SIGKILL).ok();
         }
-        Ok(())
     }
 
     /// See [`crate::Counters::needed_memory_bytes`].

@@ -30,7 +30,7 @@ pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {
             (Bad, format!("{it} could not start a process or a thread{why}; see `--limit-pids`"))
         }
         "out_of_processes" => {
-            (Bad, format!("{it} lost half of its processes or more, because others had none left"))
+            (Bad, format!("{it} was killed, because it left no processes to others"))
         }
         "destroy" => (Neutral, format!("{it} was removed")),
         "pause" => (Neutral, format!("{it} was paused")),
