@@ -17,10 +17,6 @@ use std::time::{Duration, Instant};
 /// A connection that has not filled its window for this long no longer knows how wide its link is.
 const WIDTH_KNOWN_FOR: Duration = Duration::from_secs(1);
 
-/// It then keeps at most this many times its first ceiling: enough packets for the peer to
-/// acknowledge them at once.
-const AFTER_PAUSE_FACTOR: u64 = 2;
-
 /// A packet that has queued for this many times the allowed time makes room for no other, so the
 /// queue drains within one round trip.
 const OVERFULL_FACTOR: u32 = 3;
@@ -36,6 +32,8 @@ pub struct WindowBounds {
     pub packets_min: u16,
     /// The ceiling of a new connection. The large packets that search for the MTU must fit.
     pub packets_at_first: u16,
+    /// The highest ceiling of a connection that no longer knows how wide its link is.
+    pub packets_after_pause: u16,
 }
 
 /// Makes the controller of each connection.
@@ -89,7 +87,7 @@ impl Bounded {
         if is_filled {
             self.filled_at = now;
         } else if now > self.filled_at + WIDTH_KNOWN_FOR {
-            let kept = self.bytes_of(self.bounds.packets_at_first) * AFTER_PAUSE_FACTOR;
+            let kept = self.bytes_of(self.bounds.packets_after_pause);
             self.ceiling_bytes = self.ceiling_bytes.min(kept);
         }
     }
@@ -155,8 +153,13 @@ mod tests {
         config.initial_window(64_000);
         let cubic = Arc::new(config).build(start, 1_200);
         let queue_max = Duration::from_millis(100);
-        let bounds =
-            WindowBounds { bytes_per_second_min, queue_max, packets_min: 4, packets_at_first: 6 };
+        let bounds = WindowBounds {
+            bytes_per_second_min,
+            queue_max,
+            packets_min: 4,
+            packets_at_first: 6,
+            packets_after_pause: 8,
+        };
         let round_trip = Duration::from_millis(round_trip_ms);
         (Bounded { round_trip, ..Bounded::new(cubic, bounds, start, 1_200) }, start)
     }

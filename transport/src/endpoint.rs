@@ -62,6 +62,7 @@ const CONTROL_WINDOW: WindowBounds = WindowBounds {
     queue_max: Duration::from_millis(100),
     packets_min: 3,
     packets_at_first: 6,
+    packets_after_pause: 8,
 };
 
 /// A transfer accepts a longer queue, so that it still gets its share beside other programs.
@@ -70,6 +71,7 @@ const BULK_WINDOW: WindowBounds = WindowBounds {
     queue_max: Duration::from_millis(400),
     packets_min: 16,
     packets_at_first: 24,
+    packets_after_pause: 48,
 };
 
 /// Largest packets that are tried, for networks with jumbo frames and for the loopback interface:
@@ -170,7 +172,7 @@ impl EndpointOptions {
         Self {
             packet_bytes_max: PACKET_BYTES_MIN,
             // The packets are smaller, and only the connection to the leader carries much.
-            window: WindowBounds { packets_min: 4, ..CONTROL_WINDOW },
+            window: WindowBounds { packets_min: 4, packets_after_pause: 12, ..CONTROL_WINDOW },
             stream_window_bytes: 4 << 20,
             // The search for the leader leaves a connection to every manager.
             unused_max: Duration::from_secs(5),
