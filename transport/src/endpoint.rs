@@ -13,6 +13,7 @@ use crate::identity::{Identity, IdentityHandle};
 use crate::limits::{Budget, CallLimits};
 use crate::pool::{Link, Pool};
 use crate::rpc::{Connector, Expect, RpcHandler, TransportError};
+use crate::send_half::SendHalf;
 use crate::server::{
     ANONYMOUS_STREAMS_MAX, ANONYMOUS_WINDOW_BYTES, GREETING, Server, peer_identity,
 };
@@ -596,7 +597,8 @@ impl Connector for Endpoint {
             }
             match link.connection.open_bi().await {
                 Ok((send, recv)) => {
-                    let stream = RpcStream::caller(link.in_use(recv), link.in_use(send), method)
+                    let send = link.in_use(SendHalf::new(send));
+                    let stream = RpcStream::caller(link.in_use(recv), send, method)
                         .with_callee(link.peer.node_id, link.peer.public_key_digest);
                     let limits = link.budget.map(CallLimits::for_answers);
                     return Ok(stream.with_limits(limits));

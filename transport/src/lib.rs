@@ -59,6 +59,7 @@ pub mod query;
 pub mod renewal;
 mod root_key;
 pub mod rpc;
+mod send_half;
 mod server;
 pub mod stream;
 mod timers;
