@@ -174,7 +174,7 @@ impl Editor<'_> {
         if !keys.iter().any(is_used) {
             let file = self.draft.files.first().map(|it| format!(", or if you add `--file {it}`"));
             self.notes.push(format!(
-                "no service has `{name}` so far: one gets it if the Compose file has `${{{name}}}`{}",
+                "no service has a stored `{name}` so far: one gets it if the Compose file has `${{{name}}}`{}",
                 file.unwrap_or_default()
             ));
         }
