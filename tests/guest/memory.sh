@@ -17,6 +17,7 @@ shoal "${import[@]}" <postgres.tar
 shoal init --advertise-addr 192.0.2.15 >/dev/null
 step database_starts
 is '-500 400' in_task db 'cat /proc/1/oom_score_adj /sys/fs/cgroup/cpu.weight'
+grep -q '^VmLck:\s*[1-9]' "/proc/$(systemctl show --value -p MainPID shoal)/status"
 step a_build_gives_way 160
 step a_leak_gives_way
 step the_kill_of_a_child_is_reported

@@ -122,8 +122,10 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     roots::check_format(&config.options.engine.data_root)?;
     shoal_spawn::beat::start();
-    if let Err(err) = shoal_engine::oom_score::protect_daemon() {
-        tracing::debug!(%err, "failed to lower the daemon's OOM score");
+    // A daemon that may not put itself before other programs, as in a container, locks nothing.
+    let scored = shoal_engine::oom_score::protect_daemon();
+    if let Err(err) = scored.and_then(|()| crate::linux::resident::lock_code()) {
+        tracing::debug!(%err, "failed to protect the daemon from a lack of memory");
     }
     let runtime = shoal_spawn::runtime::multi_thread()
         .worker_threads(WORKER_THREADS)

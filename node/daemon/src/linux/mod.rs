@@ -12,6 +12,7 @@ pub(crate) mod ports;
 mod priority;
 mod proxy;
 mod registries;
+pub(crate) mod resident;
 
 pub(crate) use bulk_port::ThisNode;
 pub(crate) use disk::{DiskWatch, disk_shortage, note_past_releases};
