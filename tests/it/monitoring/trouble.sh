@@ -81,7 +81,7 @@ services:
 END
     shoal stack deploy --detach=false -c stack.yml shop
     if TTY=true BAD=file shoal stack deploy --detach=false -c stack.yml shop 2>out; then false; fi
-    file_has '^  \| bad file$' out
+    file_has '^  \| bad [$][{]BAD[}]$' out
     if shoal svc update --env-add BAD=flag shop_web 2>out; then false; fi
     file_has '^  \| bad flag$' out
 }
