@@ -32,6 +32,14 @@ devices_and_privileges() {
 
     before=$(docker service ps -q a b c | sort)
     for name in a b c; do docker service update -d --no-resolve-image --label-add x=y $name; done
+    # A client from before version 1.44 of the API drops `NoNewPrivileges`.
+    old_api() { curl -fsS --unix-socket /run/docker.sock "http://shoal/v1.43/$1" "${@:2}"; }
+    old_api services/a | python3 -c 'import json, sys
+spec = json.load(sys.stdin)["Spec"]
+del spec["TaskTemplate"]["ContainerSpec"]["Privileges"]
+json.dump(spec, sys.stdout)' >spec.json
+    old_api "services/a/update?version=$(docker service inspect a -f '{{.Version.Index}}')" --json @spec.json
+    has '"NoNewPrivileges": true' shoal svc inspect a
     is "$before" eval 'docker service ps -q a b c | sort'
     is 2048 eval 'docker inspect -f {{.HostConfig.CpuShares}} $(docker ps -q -f label=com.docker.swarm.service.name=a)'
     shoal svc update -d --device-rm "$PWD/log" a

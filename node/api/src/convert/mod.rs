@@ -21,6 +21,7 @@ pub(crate) mod network_in;
 pub(crate) mod network_out;
 pub(crate) mod node;
 mod oddities;
+pub(crate) mod older_client;
 mod resources;
 pub(crate) mod route;
 pub(crate) mod secret;

@@ -4,7 +4,7 @@ use crate::body::{BodyPath, Typed};
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::service::{self, ServiceDetail};
-use crate::convert::service_spec;
+use crate::convert::{older_client, service_spec};
 use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::{self, Json};
@@ -246,6 +246,12 @@ async fn update(
     let warnings = at.warnings();
     let stored = cluster::service(&api, &id).await?.service;
     service::remove_inserted_defaults(&mut body, &stored);
+    // Only Shoal's own clients are strict. They know all fields, whichever version they name.
+    let is_strict = params.flag(STRICT);
+    if !is_strict {
+        let (sent, stored) = (&mut body.task_template, &stored.spec.task);
+        older_client::keep_unknown_fields(sent, stored, params.version);
+    }
     let mut spec = Box::new(read_spec(&api, body, &at, Some(&stored.spec)).await?);
     let id = stored.id;
     spec.registry_auth = registry_auth;
@@ -263,9 +269,7 @@ async fn update(
         warnings.extend(ask(&api, ReviewService { spec: Box::new(next.clone()), rollback }).await?);
         warnings.extend(review_new_volumes(&api, next).await?);
     }
-    let request =
-        UpdateService { id, version, spec, rollback, canary, is_strict: params.flag(STRICT) };
-    ask(&api, request).await?;
+    ask(&api, UpdateService { id, version, spec, rollback, canary, is_strict }).await?;
     Ok(Json(Updated { warnings: warnings.take_or_null() }).into_response())
 }
 
