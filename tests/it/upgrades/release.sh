@@ -10,7 +10,7 @@ archive=$2
 busybox=/bin/busybox
 
 power_off() { local node; for node in $nodes; do host kill "$node"; rm -rf "$HOSTS/$node"/run/*; done; }
-routed() { nsenter --net="$NETNS/manager1" curl -fsSk --noproxy '*' -m 10 --resolve shop.test:443:127.0.0.1 "https://shop.test/$1"; }
+routed() { nsenter --net="$NETNS/manager1" curl -fsSk --noproxy '*' -m 10 --connect-to ::127.0.0.1: "https://${2:-shop.test}/$1"; }
 
 make() {
     # Every later run then finds the certificates expired, whether it comes a day or ten years from now.
@@ -56,6 +56,7 @@ END
     docker run --name ended -v $busybox:/busybox:ro app /busybox sh -c 'echo said; echo upper >/file; exit 7' || [ $? = 7 ]
 
     make_team
+    make_project
 
     mkdir backup && shoal swarm backup --key-file backup/key backup/state
     power_off
@@ -77,6 +78,38 @@ read_team() {
     is blog_note as anna shoal config ls --format '{{.Name}}'
     has app as anna shoal stack allowances blog
     has udp://127.0.0.1 shoal audit status
+}
+
+# What 0.2.0 did not have: a stack that behaves as under Compose, with stored variables, two versions of its files, and a folder for data.
+make_project() {
+    mkdir wiki && echo GREETING=hello >wiki/.env
+    cat >wiki/compose.yaml <<END
+services:
+  wiki:
+    image: app
+    command: [/busybox, httpd, -f, -h, /www]
+    stop_signal: KILL
+    restart: always
+    environment: {GREETING: '\$GREETING'}
+    volumes: ['$busybox:/busybox:ro', './page:/www/page:ro', './uploads:/www/uploads']
+    x-routes: ['wiki.test:80']
+    deploy: {placement: {constraints: [node.role==worker]}}
+END
+    for edition in first second; do
+        echo $edition >wiki/page
+        (cd wiki && shoal deploy)
+    done
+    on worker1 within wiki_wiki /busybox sh -c 'echo photo >/www/uploads/photo'
+    soon is photo routed uploads/photo wiki.test
+}
+
+read_project() {
+    soon is second routed page wiki.test
+    is photo routed uploads/photo wiki.test
+    has hello shoal env ls -p wiki --show-values
+    shoal stack rollback --include wiki wiki
+    soon is first routed page wiki.test
+    is photo routed uploads/photo wiki.test
 }
 
 read_archive() {
@@ -107,6 +140,8 @@ read_archive() {
     is said docker logs ended
     docker cp ended:/file file && is upper cat file
     has shop_db on worker1 shoal swarm restore --dry-run --key-file "$HOSTS/backup/key" "$HOSTS/backup/state"
+
+    [[ $archive == */0.[12].0/* ]] || read_project
 
     # A cluster from before the setting keeps the cloud's metadata service open, and is advised until it has chosen.
     advice() { shoal doctor | grep ' metadata ' || true; }
