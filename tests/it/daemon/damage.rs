@@ -324,10 +324,18 @@ mod long {
     use super::*;
 
     #[test]
-    fn root_each_file_is_flipped_cut_and_removed_by_itself() {
+    fn root_each_file_of_a_manager_is_flipped_cut_and_removed_by_itself() {
         with_cluster(1, 1, async |test| {
             test.allow_slow_restarts().await;
-            play(test, "daemon/damaged_disks rules apart", &[]).await;
+            play(test, "daemon/damaged_disks rules apart_on_manager", &[]).await;
+        });
+    }
+
+    #[test]
+    fn root_each_file_of_a_worker_is_flipped_cut_and_removed_by_itself() {
+        with_cluster(1, 1, async |test| {
+            test.allow_slow_restarts().await;
+            play(test, "daemon/damaged_disks rules apart_on_worker", &[]).await;
         });
     }
 }

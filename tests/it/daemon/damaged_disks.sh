@@ -150,30 +150,31 @@ together() {
     done
 }
 
+# `apart NODE` damages one kind of file at a time. That takes over a hundred rounds, so each node has a test of its own.
 apart() {
-    local node kind how rule running
-    for node in $nodes; do
-        for kind in $(kinds "$node" '.*'); do
-            for how in flip cut remove; do
-                # An earlier round may have removed it for good.
-                rule=$(files list "$(root "$node")" | awk -v kind="$kind" '$1 == kind { print $2 }')
-                case $rule-$how in
-                -* | mark-flip | mark-cut | stamp-flip | stamp-cut) continue ;;
-                blob-* | identity-remove | stamp-remove)
-                    running=$(on "$node" docker ps -q)
-                    save "$node"
-                    hurt "$node" $how "$kind"
-                    [ "$rule" != identity ] || soon has 'shoal join' on "$node" docker info -f '{{.Swarm.Error}}'
-                    still_run "$node" "$running"
-                    put_back "$node"
-                    ;;
-                *) hurt "$node" $how "$kind" ;;
-                esac
-                is_unharmed
-            done
+    local node=$1 kind how rule running
+    for kind in $(kinds "$node" '.*'); do
+        for how in flip cut remove; do
+            # An earlier round may have removed it for good.
+            rule=$(files list "$(root "$node")" | awk -v kind="$kind" '$1 == kind { print $2 }')
+            case $rule-$how in
+            -* | mark-flip | mark-cut | stamp-flip | stamp-cut) continue ;;
+            blob-* | identity-remove | stamp-remove)
+                running=$(on "$node" docker ps -q)
+                save "$node"
+                hurt "$node" $how "$kind"
+                [ "$rule" != identity ] || soon has 'shoal join' on "$node" docker info -f '{{.Swarm.Error}}'
+                still_run "$node" "$running"
+                put_back "$node"
+                ;;
+            *) hurt "$node" $how "$kind" ;;
+            esac
+            is_unharmed
         done
     done
 }
+apart_on_manager() { apart manager1; }
+apart_on_worker() { apart worker1; }
 
 round=0
 use_everything
