@@ -110,7 +110,8 @@ fn fields_and_words(schema: &Value) -> BTreeSet<String> {
 /// The metrics, and Shoal's own keys in Compose files.
 fn others() -> Names {
     let metrics = documented("metrics.md", &["shoal_", "process_"], "node/daemon/src/metrics");
-    let keys = documented("stacks.md", &["x-"], "lib/compose/src");
+    let pages = ["stacks.md", "project-files.md", "host-paths.md"];
+    let keys = pages.iter().flat_map(|it| documented(it, &["x-"], "lib/compose/src")).collect();
     Names::from([("metrics".to_owned(), metrics), ("stack keys".to_owned(), keys)])
 }
 
@@ -125,5 +126,8 @@ fn documented(name: &str, prefixes: &[&str], dir: &str) -> BTreeSet<String> {
         |word: &&str| code.contains(&format!("\"{}\"", word.trim_end_matches("_total")));
     let has_prefix =
         |word: &&str| prefixes.iter().any(|prefix| word.starts_with(*prefix) && word != prefix);
-    page(name).split('`').filter(has_prefix).filter(is_in_code).map(str::to_owned).collect()
+    // A key may be shown with its value, as in `x-dialect: compose`.
+    let page = page(name);
+    let words = page.split('`').filter_map(|text| text.split([':', ' ']).next());
+    words.filter(has_prefix).filter(is_in_code).map(str::to_owned).collect()
 }
