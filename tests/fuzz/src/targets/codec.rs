@@ -60,6 +60,14 @@ const TYPES: &[fn(&[u8]) -> bool] = &[
     round_trip::<shoal_model::volume::feed::VolumeReports>,
     round_trip::<shoal_model::volume::restore::FileQuery>,
     round_trip::<shoal_model::volume::restore::FilePart>,
+    round_trip::<shoal_model::clones::AdmitMachine>,
+    round_trip::<shoal_model::clones::Admission>,
+    round_trip::<shoal_model::project_files::Written>,
+    round_trip::<shoal_model::readings::MemoryReading>,
+    round_trip::<shoal_model::relocation::Relocation>,
+    round_trip::<shoal_model::relocation::Whereabouts>,
+    round_trip::<session::ProlongLease>,
+    round_trip::<session::LeaseProlonged>,
 ];
 
 fn run(input: &[u8]) {
