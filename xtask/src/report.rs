@@ -67,12 +67,12 @@ pub(crate) fn measure_and_write() -> Result<()> {
     let nomad = tools::nomad();
     run(Command::new(&nomad).arg("version"))
         .context("install micromamba, or set SHOAL_BENCH_NOMAD")?;
-    let program = measurer()?;
+    let program = build_measurer()?;
     let raw = root().join("target/figures.tsv");
     std::fs::write(&raw, "")?;
     let mut done = std::collections::BTreeSet::new();
     for (bench, ..) in ROWS.iter().filter(|row| done.insert(row.0)) {
-        run(Command::new(program.get_program())
+        run(sealed(&program)
             .args(bench.split(' '))
             .env("SHOAL_BENCH_NOMAD", &nomad)
             .env("SHOAL_BENCH_FIGURES", &raw))?;
@@ -192,11 +192,16 @@ fn chart(bars: &[(String, f64)]) -> Result<String> {
     Ok(svg + "</svg>\n")
 }
 
-/// The command that runs a benchmark. The product and the program `measure` are built in one call,
-/// so that they share every crate.
+/// The command that runs a benchmark.
 pub(crate) fn measurer() -> Result<Command> {
+    Ok(sealed(build_measurer()?))
+}
+
+/// Builds the product and the program `measure` in one call, so that they share every crate.
+/// Returns the path of `measure`.
+fn build_measurer() -> Result<PathBuf> {
     require_root()?;
     let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--package"]);
     run(build.args(["shoal-benches", "--bin", "shoal", "--example", "measure"]))?;
-    Ok(sealed(example("measure", "dist")?))
+    example("measure", "dist")
 }
