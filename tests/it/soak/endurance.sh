@@ -21,14 +21,11 @@ trap 'failed=$?; trap - ERR; set +e; kill $(jobs -p) 2>/dev/null; exit $failed' 
 
 # Raft's log is also in memory. With the defaults it would take longer than this run to reach its limit.
 # No node is taken for dead because the machine is busy.
-# Few ended tasks are kept. With `--image-keep-hours 0`, a node tries to remove the image of each once a second. That
-# keeps a thread for each alive, and their heaps grow for hundreds of releases, which looks like a leak.
 curl -fsS --unix-socket "$(socket)" http://shoal/swarm >swarm.json
 python3 - <<'END'
 import json
 swarm = json.load(open("swarm.json"))
 swarm["Spec"]["Raft"].update(SnapshotInterval=100, LogEntriesForSlowFollowers=100)
-swarm["Spec"]["Orchestration"]["TaskHistoryRetentionLimit"] = 1
 swarm["Spec"]["Labels"] = {"shoal.lease": "60s", "shoal.down-limit": "120s"}
 json.dump(swarm["Spec"], open("spec.json", "w"))
 print(swarm["Version"]["Index"], file=open("version", "w"))
