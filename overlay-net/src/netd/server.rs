@@ -41,6 +41,9 @@ struct Core {
     local: Mutex<BTreeMap<ContainerId, BTreeMap<ProxySpec, Proxy>>>,
     serves_engine: AtomicBool,
     serves_cluster: AtomicBool,
+    /// Is set before a request to stop is answered. From then on nobody is welcomed, because a
+    /// daemon would take this process for one that stays.
+    is_exiting: AtomicBool,
     stop: Notify,
 }
 
@@ -63,6 +66,7 @@ impl Server {
                 local: Mutex::default(),
                 serves_engine: AtomicBool::default(),
                 serves_cluster: AtomicBool::default(),
+                is_exiting: AtomicBool::default(),
                 stop: Notify::new(),
             }),
         }
@@ -123,6 +127,9 @@ async fn converse(core: Arc<Core>, stream: UnixStream) -> Result<(), protocol::F
     let Some(hello) = protocol::receive::<Hello>(&mut reader).await? else {
         return Ok(());
     };
+    if core.is_exiting.load(Ordering::Relaxed) {
+        return Ok(());
+    }
     let welcome = Welcome {
         protocol: PROTOCOL_VERSION,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -192,12 +199,16 @@ async fn take(
             continue;
         }
         let stop = matches!(body, NetdRequest::Stop) && !core.serves_engine.load(Ordering::Relaxed);
+        core.is_exiting.fetch_or(stop, Ordering::Relaxed);
         let body = core.answer(body).await;
+        // netd exits even if nobody is left to hear the answer.
+        if stop {
+            core.stop.notify_one();
+        }
         if answers.send(Frame { number, body }).await.is_err() {
             return Ok(());
         }
         if stop {
-            core.stop.notify_one();
             let last = Frame { number: STOPPED, body: NetdReply::Done };
             drop(answers.send(last).await);
             return Ok(());
@@ -360,5 +371,28 @@ impl Core {
             }
             Err(err) => refused(&err, None),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Greets netd over a new connection. Returns that connection if netd has welcomed it.
+    async fn greet(server: &Server) -> Option<UnixStream> {
+        let (mut ours, theirs) = UnixStream::pair().unwrap();
+        shoal_spawn::spawn(converse(Arc::clone(&server.core), theirs));
+        let hello = Hello { protocol: PROTOCOL_VERSION, version: String::new() };
+        protocol::send(&mut ours, &hello).await.unwrap();
+        protocol::receive::<Welcome>(&mut ours).await.unwrap().map(|_| ours)
+    }
+
+    #[tokio::test]
+    async fn a_netd_that_has_agreed_to_exit_welcomes_nobody() {
+        let server = Server::new();
+        let mut first = greet(&server).await.unwrap();
+        protocol::send(&mut first, &Frame { number: 1, body: NetdRequest::Stop }).await.unwrap();
+        protocol::receive_numbered::<NetdReply>(&mut first).await.unwrap().unwrap();
+        assert!(greet(&server).await.is_none());
     }
 }
