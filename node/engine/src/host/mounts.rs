@@ -111,7 +111,8 @@ pub(crate) fn check_propagation(source: &Path, propagation: &str) -> Result<()> 
     )))
 }
 
-/// Removes every mount on `path`. Containers keep their copies.
+/// Removes every mount on `path`. Containers keep their copies. Several callers may do this at the
+/// same time.
 pub(crate) fn unmount(path: &Path) -> Result<()> {
     let none = None::<&str>;
     loop {
@@ -120,7 +121,38 @@ pub(crate) fn unmount(path: &Path) -> Result<()> {
         match umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
             Ok(()) => {}
             Err(Errno::EINVAL | Errno::ENOENT) if private.is_err() => return Ok(()),
+            // Another caller has removed the mount between the two steps.
+            Err(Errno::EINVAL | Errno::ENOENT) if !is_mounted(path)? => return Ok(()),
             Err(errno) => return Err(EngineError::disk("unmount", path)(errno.into())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::sched::{CloneFlags, unshare};
+    use std::sync::Barrier;
+
+    #[test]
+    fn root_callers_that_unmount_at_the_same_time_all_succeed() {
+        const CALLERS: usize = 4;
+        let none = None::<&str>;
+        unshare(CloneFlags::CLONE_NEWNS).unwrap();
+        mount(none, "/", none, MsFlags::MS_PRIVATE | MsFlags::MS_REC, none).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let together = Barrier::new(CALLERS);
+        for _ in 0..500 {
+            mount(none, dir.path(), Some("tmpfs"), MsFlags::empty(), none).unwrap();
+            std::thread::scope(|scope| {
+                for _ in 0..CALLERS {
+                    scope.spawn(|| {
+                        together.wait();
+                        unmount(dir.path()).unwrap();
+                    });
+                }
+            });
+            assert!(!is_mounted(dir.path()).unwrap());
         }
     }
 }
