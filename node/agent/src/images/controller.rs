@@ -126,10 +126,12 @@ impl ImageController {
     fn note(&self, called: &[(Digest, Need)]) -> Vec<Idle> {
         let (mut known, now) = (self.idle.lock(), Instant::now());
         let before = std::mem::take(&mut *known);
+        let store = self.engine.image_store();
         let each = called.iter().map(|(image, need)| {
             let since = before.get(image).filter(|(old, _)| old == need).map_or(now, |it| it.1);
             known.insert(image.clone(), (*need, since));
-            Idle { image: image.clone(), need: *need, time: now - since }
+            let is_in_use = store.pinned(image).is_some_and(|id| store.is_in_use(&id));
+            Idle { image: image.clone(), need: *need, time: now - since, is_in_use }
         });
         each.collect()
     }

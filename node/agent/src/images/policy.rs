@@ -119,6 +119,9 @@ pub(super) struct Idle {
     pub(super) need: Need,
     /// How long the image has been idle. It is zero the first time that the leader names it.
     pub(super) time: Duration,
+    /// A container or a build of this node uses the image. The leader does not know of these, nor
+    /// of the containers that ended tasks leave behind.
+    pub(super) is_in_use: bool,
 }
 
 /// The next image to remove. `pressed`: the disk has passed its high mark, and is not down to the
@@ -127,6 +130,7 @@ pub(super) fn victim(idle: &[Idle], keep: Duration, pressed: bool) -> Option<usi
     // The leader must have listed an image as idle twice. A single order could be older than a task
     // that has just arrived.
     let confirmed = idle.iter().enumerate().filter(|(_, it)| !it.time.is_zero());
-    let due = confirmed.filter(|(_, it)| pressed || (it.need == Need::Nothing && it.time >= keep));
+    let unused = confirmed.filter(|(_, it)| !it.is_in_use);
+    let due = unused.filter(|(_, it)| pressed || (it.need == Need::Nothing && it.time >= keep));
     due.min_by_key(|(_, it)| (it.need, std::cmp::Reverse(it.time))).map(|(at, _)| at)
 }

@@ -164,6 +164,7 @@ fn least_needed_and_oldest_image_goes_first() {
             image: image.clone(),
             need: *need,
             time: Duration::from_hours(*hours),
+            is_in_use: false,
         };
         let idle: Vec<_> = images.iter().map(idle).collect();
         assert_eq!(victim(&idle, Duration::from_hours(24), pressed), expected, "{images:?}");
@@ -173,4 +174,18 @@ fn least_needed_and_oldest_image_goes_first() {
     check(&[(Present, 99), (Previous, 9), (Nothing, 1)], true, Some(2));
     check(&[(Present, 99), (Previous, 9)], true, Some(1));
     check(&[(Nothing, 0)], true, None);
+}
+
+#[test]
+fn an_image_that_a_container_uses_is_no_victim() {
+    let idle = |hours, is_in_use| Idle {
+        image: Digest::from_sha256([0; 32]),
+        need: Need::Nothing,
+        time: Duration::from_hours(hours),
+        is_in_use,
+    };
+    for pressed in [false, true] {
+        assert_eq!(victim(&[idle(9, true)], Duration::ZERO, pressed), None);
+        assert_eq!(victim(&[idle(9, true), idle(1, false)], Duration::ZERO, pressed), Some(1));
+    }
 }
