@@ -27,6 +27,8 @@ const SEEDS: &[u64] = &[
     1_798_844_955_538,
     // A deposed leader had a node remove the task that its successor had started there.
     1_798_946_375_109,
+    // A manager that was catching up made all nodes forget the other managers.
+    1_799_029_050_577,
 ];
 
 /// The seed that is run twice.

@@ -52,11 +52,22 @@ impl Managers {
         }
     }
 
-    /// Takes the list from a manager that does not lead. If that manager lags, it may still name a
-    /// former manager, so a pinned list is never replaced by an older one.
-    pub(crate) fn redirect(&self, list: Vec<ManagerPeer>, as_of: Version) {
-        if !is_pinned(&self.candidates()) || as_of >= self.known().as_of {
+    /// Takes the list from a manager that does not lead. If that manager lags, its list is older
+    /// than this node's. It may then name a former manager, so a pinned list ignores it. It may
+    /// also lack every manager that works, so it only adds to a list that is not pinned.
+    pub(crate) fn redirect(&self, mut list: Vec<ManagerPeer>, as_of: Version) {
+        let known = self.known();
+        if as_of >= known.as_of {
             self.replace(list, as_of);
+        } else if is_pinned(&self.candidates()) {
+            tracing::debug!("ignoring the list of a manager that lags");
+        } else if is_pinned(&list) {
+            // Lists never lose their keys again, so this one is not behind. Its cluster was
+            // restored from a backup, and counts the versions a second time.
+            self.replace(list, as_of);
+        } else {
+            add_missing(&mut list, &known.list);
+            self.replace(list, known.as_of);
         }
     }
 
@@ -87,11 +98,18 @@ impl Managers {
     fn candidates(&self) -> Vec<ManagerPeer> {
         let mut all = self.list();
         if !is_pinned(&all) {
-            let is_new = |seed: &&ManagerPeer| all.iter().all(|it| it.addr != seed.addr);
-            let new: Vec<_> = self.seeds.iter().filter(is_new).cloned().collect();
-            all.extend(new);
+            add_missing(&mut all, &self.seeds);
         }
         all
+    }
+}
+
+/// Appends those of `others` whose addresses `list` does not have.
+fn add_missing(list: &mut Vec<ManagerPeer>, others: &[ManagerPeer]) {
+    for other in others {
+        if list.iter().all(|manager| manager.addr != other.addr) {
+            list.push(other.clone());
+        }
     }
 }
 
@@ -122,5 +140,30 @@ mod tests {
         assert_eq!(managers.expect_at(former.addr), Expect::exactly(&present));
         managers.redirect(vec![peer(3, true), present], Version(10));
         assert_eq!(managers.addresses().len(), 2);
+    }
+
+    #[test]
+    fn a_lagging_manager_makes_a_node_forget_no_manager() {
+        let [first, second, third, fourth] = [1, 2, 3, 4].map(|number| peer(number, false));
+        let managers = Managers::new(vec![first.clone()]);
+        managers.replace(vec![second.clone(), third.clone(), first.clone()], Version(9));
+        // The founder has lost its log, and replays the time when it was the only manager.
+        for version in [2, 3] {
+            managers.redirect(vec![first.clone()], Version(version));
+            assert_eq!(managers.list(), [first.clone(), second.clone(), third.clone()]);
+        }
+        // A manager that lags may still know the new leader.
+        managers.redirect(vec![fourth.clone(), first.clone()], Version(4));
+        assert_eq!(managers.list(), [fourth.clone(), first, second, third]);
+        managers.redirect(vec![fourth.clone()], Version(9));
+        assert_eq!(managers.list(), [fourth]);
+    }
+
+    #[test]
+    fn a_pinned_list_replaces_one_without_keys_whatever_its_version() {
+        let managers = Managers::new(Vec::new());
+        managers.replace(vec![peer(1, false)], Version(9));
+        managers.redirect(vec![peer(2, true)], Version(3));
+        assert_eq!(managers.list(), [peer(2, true)]);
     }
 }
