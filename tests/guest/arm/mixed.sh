@@ -119,7 +119,7 @@ has_copy_since() {
         (($(date -d "$time" +%s) > $1))
 }
 
-sum_on_arm() { on_arm exec "$(on_arm ps -q --filter name=db)" cat /data/second | sha256sum; }
+sum_on_arm() { on_arm exec "$(on_arm ps -q --filter label=com.docker.swarm.service.name=db)" cat /data/second | sha256sum; }
 
 trap switch_off EXIT
 cd "$work" || exit
