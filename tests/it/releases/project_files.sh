@@ -220,7 +220,9 @@ writing() {
     shoal stack rm again
     soon is '' docker ps -aqf name=again_db
     shoal volume create unused
+    shoal volume create --label shoal.project-path=./db renamed
     soon has unused shoal volume prune -af
+    shoal volume inspect renamed
     shoal deploy
     is row run_in again_db 'cat /db/rows'
     mkdir db; echo table >db/schema; git init -q; git add db

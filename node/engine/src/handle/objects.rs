@@ -19,7 +19,7 @@ use shoal_image::{
     Distribution, Image, ImageStore, LoadedImage, Progress, ProgressSink, Push, PushError, Pushed,
     Reference, RegistryAuth, RegistryError, Removed,
 };
-use shoal_model::project_files::{VOLUME_KEY_PREFIX, is_copy_name};
+use shoal_model::project_files::{PATH_LABEL, VOLUME_KEY_PREFIX, is_copy_name};
 use shoal_model::spec::Platform;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -411,8 +411,10 @@ impl EngineHandle {
                 continue;
             }
             // Under Compose, a project's folder for data is no volume, and no prune touches it.
-            // Only its name tells, because a volume that was adopted has no labels.
-            if volume.name.contains(&format!("_{VOLUME_KEY_PREFIX}")) {
+            // One that was adopted has no labels, and one that the file has renamed has only those.
+            if volume.name.contains(&format!("_{VOLUME_KEY_PREFIX}"))
+                || volume.labels.contains_key(PATH_LABEL)
+            {
                 continue;
             }
             // A copy of project files that was written to is kept, because the stack's next task
