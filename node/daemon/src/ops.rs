@@ -7,6 +7,7 @@ use crate::linux::{DiskWatch, ThisNode};
 use crate::metrics;
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream};
+use shoal_agent::agent::SessionState;
 use shoal_agent::images::Spread;
 use shoal_api::{
     ControlFrames, ControlOps, DaemonSettings, ImageOps, ImagePush, InitOptions, JoinOptions,
@@ -25,6 +26,10 @@ use shoal_model::{Cluster, Node, NodeId, NodeRole, ServiceId};
 use shoal_transport::query::{Nodes, checked_error};
 use shoal_wire::v1::cluster::StateSummary;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a join waits for the new node's first session.
+const SESSION_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct Daemon {
     pub(crate) lifecycle: Lifecycle,
@@ -74,7 +79,14 @@ impl LifecycleOps for Daemon {
     }
 
     async fn join(&self, options: JoinOptions) -> Result<(), RpcError> {
-        self.lifecycle.join(options).await
+        self.lifecycle.join(options).await?;
+        // The leader learns a node's name in its first session, and the user's next command may use
+        // that name. A node whose session comes later has joined all the same.
+        if let Some(mut session) = self.lifecycle.agent().map(|agent| agent.session_state()) {
+            let opened = session.wait_for(|state| *state != SessionState::Searching);
+            drop(tokio::time::timeout(SESSION_WAIT_MAX, opened).await);
+        }
+        Ok(())
     }
 
     async fn leave(&self, force: bool) -> Result<(), RpcError> {
