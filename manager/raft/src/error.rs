@@ -60,10 +60,8 @@ pub enum LogError {
     /// Records that were synced are gone from the end of the log.
     #[error("the log has lost its last records, as `{path}` shows")]
     Shortened { path: PathBuf },
-    /// A leader has found out that the log has lost entries which this manager had acknowledged.
-    #[error(
-        "the log in `{path}` has lost entries that this manager had acknowledged to the leader"
-    )]
+    /// Another manager has shown that the log has lost entries which this manager had acknowledged.
+    #[error("the log in `{path}` has lost entries that this manager had acknowledged")]
     Forgetful { path: PathBuf },
     /// The entries do not follow each other.
     #[error("the log in `{path}` has entry {found} after entry {last}")]

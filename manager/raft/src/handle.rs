@@ -256,6 +256,17 @@ impl RaftHandle {
         &self.inner.server.roster
     }
 
+    /// Stops this member in the background, because its log has gone back in time. The log never
+    /// opens again, and [`Self::restart`] becomes [`Restart::LogLost`].
+    pub fn abandon_log(&self) {
+        let server = self.inner.server.clone();
+        drop(self.inner.executor.spawn(async move {
+            if let Err(err) = server.abandon_log().await {
+                tracing::debug!(err = chain(&err), "Raft had stopped already");
+            }
+        }));
+    }
+
     /// Serves one stream of another member: the methods whose names start with `Raft`, but for
     /// `RaftJoin` and `RaftRejoin`, which are requests to the role manager.
     pub fn handle_rpc(&self, peer: Peer, method: Method, stream: RpcStream) -> BoxFuture<'_, ()> {

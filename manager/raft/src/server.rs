@@ -97,7 +97,6 @@ impl Server {
         }
     }
 
-    /// A member that has forgotten an entry may have forgotten a vote too, so it stops for good.
     async fn log_lost(
         &self,
         sender: &mut RpcSender,
@@ -106,6 +105,13 @@ impl Server {
         let Some(()) = receiver.recv().await? else {
             return Ok(());
         };
+        self.abandon_log().await?;
+        sender.send(&()).await?;
+        Ok(sender.finish().await?)
+    }
+
+    /// A member that has forgotten an entry may have forgotten a vote too, so it stops for good.
+    pub(crate) async fn abandon_log(&self) -> Result<(), ServeError> {
         let files = self.files.clone();
         let note = move || progress::note_loss(&*files.disk, &files.directory);
         let loss = LogError::Forgetful { path: self.files.directory.clone() };
@@ -113,9 +119,7 @@ impl Server {
             Ok(()) => self.stop.set_log_lost(loss.to_string()),
             Err(err) => self.stop.set_failed_write(&format!("{loss}, and a note of that"), &err),
         }
-        self.raft.shutdown().await.map_err(|err| ServeError::Stopped(err.to_string()))?;
-        sender.send(&()).await?;
-        Ok(sender.finish().await?)
+        self.raft.shutdown().await.map_err(|err| ServeError::Stopped(err.to_string()))
     }
 
     async fn append(

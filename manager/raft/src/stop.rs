@@ -19,7 +19,7 @@ pub enum Restart {
     /// The file system was full. The manager acknowledged no failed write, and its successful
     /// writes are intact.
     NoRoom,
-    /// The leader has found that this manager's log has lost acknowledged entries. The next start
+    /// Another manager has shown that this one's log has lost acknowledged entries. The next start
     /// reports that as damage.
     LogLost,
 }

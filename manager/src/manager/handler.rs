@@ -1,12 +1,13 @@
 //! Routes the streams of the control port.
 
 use super::ManagerHandle;
+use super::bootstrap::FIRST_RAFT_ID;
 use crate::loops::volume_stream::serve as serve_volumes;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_model::NodeRole;
 use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
-use shoal_store::role_now;
+use shoal_store::{State, role_now};
 use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream, StreamError};
 
 #[async_trait]
@@ -54,8 +55,27 @@ impl RpcHandler for ManagerHandle {
     fn refused(&self, caller: &PeerIdentity, method: Method) {
         if method.access() == Access::Member && caller.role == NodeRole::Manager {
             self.parts.raft.roster().doubt();
+            // The store is read second, because only a leader's has all entries of its log.
+            let is_leader = self.consensus().leadership().borrow().is_leader();
+            if is_leader && proves_lost_history(&self.store().view(), caller) {
+                self.parts.raft.abandon_log();
+            }
         }
     }
+}
+
+/// Whether a call of Raft from `caller`, who has a manager's certificate, proves that `state` has
+/// gone back in time, as it does when a provider's snapshot of the machine is put back.
+///
+/// That is so if `state` has never had a second manager: then nobody else can have the root's key,
+/// so a later state has issued that certificate. A former manager could have forged it, and so
+/// could the managers from before a recovery, which raises the last Raft id.
+pub(super) fn proves_lost_history(state: &State, caller: &PeerIdentity) -> bool {
+    let has_had_one_manager = state.cluster().is_some_and(|cluster| {
+        cluster.last_raft_id == FIRST_RAFT_ID.0 && cluster.former_managers.is_empty()
+    });
+    has_had_one_manager
+        && state.node(caller.node_id).is_none_or(|node| role_now(node) != NodeRole::Manager)
 }
 
 impl ManagerHandle {

@@ -3,7 +3,7 @@
 mod healing;
 
 use super::{Founding, FoundingRequest, ManagerHandle, ManagerOptions, RandomIds, Start};
-use super::{Manager, ManagerError, SystemClock, forget, found};
+use super::{Manager, ManagerError, SystemClock, forget, found, handler};
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{
     AttachContainer, CreateNetwork, CreateService, DetachContainer, GetCluster, GetNode,
@@ -24,7 +24,7 @@ use shoal_store::check_invariants;
 use shoal_store::consensus::Leadership;
 use shoal_transport::{
     Connector, Endpoint, EndpointOptions, Expect, Identity, IdentityHandle, JoinToken, NodeKey,
-    RpcHandler, ca, join,
+    PeerIdentity, RpcHandler, ca, join,
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -459,4 +459,27 @@ async fn a_second_founding_in_one_directory_is_refused() {
     host.rebind().await;
     host.found().await;
     host.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_manager_that_has_always_been_alone_believes_a_stranger_about_its_log() {
+    let mut first = Host::new();
+    first.found().await;
+    let mut second = Host::new();
+    second.join(&first, NodeRole::Manager).await;
+    let known = second.identity.current().unwrap().peer().clone();
+    let stranger = PeerIdentity { node_id: NodeId::from_bits(7), ..known.clone() };
+    let is_proof = |caller| handler::proves_lost_history(&first.manager().store().view(), caller);
+    assert!(is_proof(&stranger));
+    assert!(!is_proof(&known));
+    // A former manager can sign a certificate for any id.
+    first.set_role(known.node_id, NodeRole::Worker).await.unwrap();
+    assert!(!is_proof(&stranger));
+    assert!(!is_proof(&known));
+    first.stop().await;
+
+    for mut host in cluster_of_three().await {
+        assert!(!handler::proves_lost_history(&host.manager().store().view(), &stranger));
+        host.stop().await;
+    }
 }

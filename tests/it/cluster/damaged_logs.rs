@@ -1,8 +1,8 @@
 //! A manager whose Raft files are damaged gets a new log by itself. The script is
 //! `damaged_logs.sh`.
 
-use crate::harness::story::tell;
-use crate::harness::with_cluster;
+use crate::harness::story::{play, tell};
+use crate::harness::{with_cluster, with_hosts};
 
 fn story(managers: u8, part: &str) {
     with_cluster(managers, 0, async |test| {
@@ -26,6 +26,12 @@ mod ci {
     #[test]
     fn root_the_only_manager_names_its_damage_and_the_way_out() {
         story(1, "alone");
+    }
+
+    #[test]
+    fn root_a_founder_that_is_put_back_to_its_time_alone_leads_no_second_cluster() {
+        let line = "cluster/damaged_logs from_before_the_others";
+        with_hosts(3, 0, &[], async |test| play(test, line, &[]).await);
     }
 }
 

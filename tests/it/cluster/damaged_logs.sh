@@ -2,7 +2,7 @@
 # Managers lose parts of their Raft files while their tasks run. The argument names the part to play.
 . "${0%/*}/../harness/story.sh"
 
-nodes=$(sorted docker node ls --format '{{.Hostname}}')
+[ "$1" = from_before_the_others ] || nodes=$(sorted docker node ls --format '{{.Hostname}}')
 data() { echo "$HOSTS/$1/data"; }
 # The directory of a manager's present log, and its last segment.
 log() { dirname "$(last_segment "$1")"; }
@@ -243,6 +243,34 @@ alone() {
     rm "$(log manager1)/progress"
     soon is 1/1 replicas web
     running | diff running.before - >&2
+}
+
+# The first server is put back to a snapshot from when it was the only manager. It must not lead a second cluster.
+from_before_the_others() {
+    local node old
+    shoal init
+    host stop manager1
+    cp -a "$(data manager1)" copy
+    host start manager1
+    soon shoal node ls
+    for node in manager2 manager3; do
+        on $node shoal join --token "$(shoal join-token -q manager)" 10.99.0.1
+        # A join returns with a session, in which the leader has learnt the node's name.
+        grep -q 'session opened' "$HOSTS/$node/daemon.log"
+    done
+    soon is 3 voters
+    echo x | docker config create later -
+    old=$(log manager1)
+    host stop manager1
+    rm -r "$(data manager1)"
+    cp -a copy "$(data manager1)"
+    host start manager1
+    soon has 'shoal join --token none' fault manager1
+    refused 'has lost entries' shoal svc ls
+    shoal join --token none 10.99.0.2
+    nodes='manager1 manager2 manager3'
+    soon has_new_log manager1 "$old"
+    docker config inspect later
 }
 
 "$1"

@@ -26,6 +26,8 @@ const MANAGER_RETRY_MAX: Duration = Duration::from_secs(10);
 const WITH_QUORUM: &str = "it gets a new log by itself if the other managers have a quorum; if they \
      can't have one, run `shoal init --force-new-cluster` on a manager with a sound log, or, if there \
      is none, `shoal swarm restore` here";
+const WITHOUT_MANAGERS: &str = "if the cluster has other managers, run `shoal join --token none \
+     ADDRESS` here, with the address of one; if it has none, run `shoal swarm restore` here";
 const BY_HAND: &str = "if other managers remain, run `shoal node demote` and `shoal node promote` for \
      this node on one of them to give it a new log";
 
@@ -189,7 +191,8 @@ pub(super) fn explain(err: &ManagerError) -> String {
 /// What the user can do for a manager that has not got a new log.
 const fn way_out(obstacle: &RaftJoinError) -> &'static str {
     match obstacle {
-        RaftJoinError::NobodyKnown | RaftJoinError::TimedOut { .. } => WITH_QUORUM,
+        RaftJoinError::NobodyKnown => WITHOUT_MANAGERS,
+        RaftJoinError::TimedOut { .. } => WITH_QUORUM,
         RaftJoinError::Refused { .. }
         | RaftJoinError::Answer(_)
         | RaftJoinError::OldCluster { .. }
