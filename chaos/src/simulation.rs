@@ -8,6 +8,7 @@ use crate::world::{CLIENT, NODES, World, host};
 use crate::{Trace, client, entrance, node, operator, rebalancing, stacks};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use shoal_model::TaskState;
 use std::time::Duration;
 use tempfile::TempDir;
 use turmoil::Sim;
@@ -79,8 +80,17 @@ struct Run<'s> {
 
 impl Run<'_> {
     fn fail<T>(&self, what: Vec<String>) -> Result<T, Failure> {
+        self.note_pending_tasks();
         let seed = self.seed;
         Err(Failure { seed, what })
+    }
+
+    /// Ends the trace with the tasks that find no node, because they often explain a failure.
+    fn note_pending_tasks(&self) {
+        let Some(state) = self.world.newest() else { return };
+        for task in state.tasks().filter(|task| task.status.state == TaskState::Pending) {
+            self.world.trace().note(format_args!("`{}` waits: {}", task.name(), task.status.err));
+        }
     }
 
     /// Steps for `time`, and looks at everything after each step.

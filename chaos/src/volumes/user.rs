@@ -16,7 +16,9 @@ use shoal_model::volume::{
     BackupPolicy, CopyPolicy, DataSource, Repository, Retention, VolumePolicy,
 };
 use shoal_model::{Labels, OperationId, SecretId, ServiceId, ServiceMode, ServiceSpec, Volume};
+use shoal_rules::task::placement_admits;
 use shoal_store::State;
+use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -130,7 +132,7 @@ pub(crate) async fn run(world: World, database: Database) {
     let mut user = User { api: Api::new(world.clone()), database };
     user.create().await;
     loop {
-        let volume = user.api.wait_for(|state| user.volume_at_rest(state)).await;
+        let volume = user.await_rest().await;
         let actions = database.actions();
         let any = actions[user.api.random.random_range(0..actions.len())];
         let action = match actions.iter().find(|action| !world.has_reached(action.milestone())) {
@@ -191,6 +193,34 @@ impl User {
         };
         let has_written = self.api.world.with_ledger(|ledger| ledger.has_written(volume));
         (volume.status.operation.is_none() && is_protected && has_written).then(|| volume.clone())
+    }
+
+    /// The volume, if it has failed over to a copy on a node where its service may not run. A node
+    /// that joins again can get a copy under a substitute name, and then get its barred name back.
+    fn volume_on_barred_node(&self, state: &State) -> Option<Volume> {
+        let volume = self.volume(state).filter(|volume| volume.status.operation.is_none())?;
+        let is_barred = !placement_admits(
+            state.node(volume.node_id)?,
+            &state.service_by_name(self.database.name())?.spec.task.placement,
+        );
+        let has_written = self.api.world.with_ledger(|ledger| ledger.has_written(volume));
+        let has_failed_over = volume.status.unseen_failover.is_some();
+        (is_barred && has_failed_over && !has_written).then(|| volume.clone())
+    }
+
+    /// Waits until the volume is at rest. One on a barred node is moved, as its task advises.
+    async fn await_rest(&mut self) -> Volume {
+        loop {
+            let find = |state: &State| {
+                let barred = || self.volume_on_barred_node(state).map(ControlFlow::Continue);
+                self.volume_at_rest(state).map(ControlFlow::Break).or_else(barred)
+            };
+            match self.api.wait_for(find).await {
+                ControlFlow::Break(volume) => return volume,
+                ControlFlow::Continue(volume) => self.replace(&volume, DataSource::Holder).await,
+            }
+            self.api.pause().await;
+        }
     }
 
     fn new_id(&mut self) -> OperationId {

@@ -29,6 +29,8 @@ const SEEDS: &[u64] = &[
     1_798_946_375_109,
     // A manager that was catching up made all nodes forget the other managers.
     1_799_029_050_577,
+    // A volume failed over to a node that had got its barred name back, and nobody moved it.
+    1_799_039_179_314,
 ];
 
 /// The seed that is run twice.
