@@ -100,7 +100,7 @@ pub fn origin(ip: IpAddr) -> IpAddr {
 
 impl PeerGuard<'_> {
     /// Protects the peer for a moment against the silent ones of its address.
-    pub fn note_call(&self) {
+    pub(crate) fn note_call(&self) {
         if let Some(peer) = self.all.lock().peers.get_mut(&self.ticket) {
             peer.first_call.get_or_insert_with(Instant::now);
         }

@@ -1,5 +1,6 @@
 """Plays strangers at the access port, from several loopback addresses. Arguments: ROOT-FILE TOKEN DAEMON-PID."""
 
+import contextlib
 import http.client
 import os
 import resource
@@ -125,6 +126,30 @@ def floods_are_bounded():
     soon("descriptors are left", lambda: descriptors() < files + 30)
 
 
+def a_member_gets_in_when_all_places_have_just_been_taken():
+    # The server does its part of all handshakes first, so that they all end at nearly the same time.
+    sources = [f"127.0.1.{number}" for number in range(STRANGERS_MAX)]
+    crowd = [tls.wrap_socket(raw(source), server_hostname=PLACE[0], do_handshake_on_connect=False) for source in sources]
+    answered = select.poll()
+    for connection in crowd:
+        connection.setblocking(False)
+        answered.register(connection, select.POLLIN)
+        with contextlib.suppress(OSError):
+            connection.do_handshake()
+    soon("handshakes get no answer", lambda: len(answered.poll(0)) == len(crowd))
+    for connection in crowd:
+        connection.settimeout(20)
+        # On a busy machine, the time for the first handshakes may be over.
+        with contextlib.suppress(OSError):
+            connection.do_handshake()
+    for _ in range(3):
+        expect(200, "GET", "/_ping", LOGIN, over=connect("127.0.0.4"))
+        crowd.append(secured(f"127.0.2.{len(crowd) - STRANGERS_MAX}"))
+    for connection in crowd:
+        connection.close()
+
+
 nothing_is_told()
 requests_are_bounded()
 floods_are_bounded()
+a_member_gets_in_when_all_places_have_just_been_taken()

@@ -22,7 +22,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Connections that have not logged in. Beyond that, the address that has most of them loses its
-/// oldest.
+/// oldest. A finished handshake gives no protection: anybody can fill all places with those, and
+/// the one to go would then be each new connection, also a member's.
 const STRANGERS_MAX: usize = 256;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a stranger has after the handshake to send a request and read the answer. A login may
@@ -143,7 +144,6 @@ impl Shared {
             return Ok(());
         };
         let stream = stream??;
-        place.note_call();
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let certificate = certificate.map(|der| CredentialDigest::of_certificate(der));
         let peer = Arc::new(Peer::new(from, certificate));
