@@ -31,6 +31,8 @@ const SEEDS: &[u64] = &[
     1_799_029_050_577,
     // A volume failed over to a node that had got its barred name back, and nobody moved it.
     1_799_039_179_314,
+    // A new leader let a replaced task drain, so its node started it again beside its replacement.
+    1_799_062_361_018,
 ];
 
 /// The seed that is run twice.

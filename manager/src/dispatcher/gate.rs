@@ -18,7 +18,7 @@ use crate::netfeed::{FeedTerm, is_reachable};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use shoal_model::command::ObjectKey;
-use shoal_model::spec::EndpointMode;
+use shoal_model::spec::{EndpointMode, OnPartition};
 use shoal_model::{NodeId, Task, TaskId, TaskState, Version};
 use shoal_rules::task::{in_rotation, is_lost};
 use shoal_store::{Change, Entity, State, Store};
@@ -70,7 +70,7 @@ struct Held {
 /// Whether others may still send new connections to a task that is to go. One that is not ready
 /// counts too: it was taken out of rotation before, and not every node may have heard of that.
 fn drains(state: &State, task: &Task) -> bool {
-    is_to_go(task) && !is_away(state, task)
+    is_to_go(task) && !is_away(state, task) && !is_fenced_and_replaced(state, task)
 }
 
 fn is_to_go(task: &Task) -> bool {
@@ -82,6 +82,19 @@ fn is_to_go(task: &Task) -> bool {
 /// No traffic is sent to a task on a lost node.
 fn is_away(state: &State, task: &Task) -> bool {
     task.node_id.is_none_or(|node_id| is_lost(state, node_id))
+}
+
+/// Whether the task must never run beside another one of its slot, and such a one runs or is to.
+/// A held task is sent as one that should run, so its node would start it again.
+///
+/// The task's own status can't tell: it stays `Running` until its node reports, and a leader that
+/// began after the node's return has never seen the node away.
+fn is_fenced_and_replaced(state: &State, task: &Task) -> bool {
+    let has_taken_over = |other: &Task| {
+        let has_started = other.status.state >= TaskState::Starting && !is_away(state, other);
+        !other.status.state.is_terminal() && (other.desired == TaskState::Running || has_started)
+    };
+    task.on_partition == OnPartition::Stop && state.tasks_beside(task).any(has_taken_over)
 }
 
 fn rest(state: &State, task: &Task) -> Duration {
@@ -124,7 +137,7 @@ impl Gate {
         if !is_to_go(task) {
             return false;
         }
-        if is_away(state, task) {
+        if !drains(state, task) {
             // The task may have been replaced, so it must not be told to run when its node comes
             // back.
             self.inner.lock().released.insert(task.id);
