@@ -130,13 +130,15 @@ def a_member_gets_in_when_all_places_have_just_been_taken():
     # The server does its part of all handshakes first, so that they all end at nearly the same time.
     sources = [f"127.0.1.{number}" for number in range(STRANGERS_MAX)]
     crowd = [tls.wrap_socket(raw(source), server_hostname=PLACE[0], do_handshake_on_connect=False) for source in sources]
-    answered = select.poll()
+    waiting, unfinished = select.poll(), 0
     for connection in crowd:
         connection.setblocking(False)
-        answered.register(connection, select.POLLIN)
-        with contextlib.suppress(OSError):
+        try:
             connection.do_handshake()
-    soon("handshakes get no answer", lambda: len(answered.poll(0)) == len(crowd))
+        except OSError:
+            waiting.register(connection, select.POLLIN)
+            unfinished += 1
+    soon("handshakes get no answer", lambda: len(waiting.poll(0)) == unfinished)
     for connection in crowd:
         connection.settimeout(20)
         # On a busy machine, the time for the first handshakes may be over.
