@@ -70,7 +70,10 @@ struct Held {
 /// Whether others may still send new connections to a task that is to go. One that is not ready
 /// counts too: it was taken out of rotation before, and not every node may have heard of that.
 fn drains(state: &State, task: &Task) -> bool {
-    is_to_go(task) && !is_away(state, task) && !is_fenced_and_replaced(state, task)
+    is_to_go(task)
+        && !is_away(state, task)
+        && !is_fenced_and_replaced(state, task)
+        && !has_lost_its_data(state, task)
 }
 
 fn is_to_go(task: &Task) -> bool {
@@ -95,6 +98,12 @@ fn is_fenced_and_replaced(state: &State, task: &Task) -> bool {
         !other.status.state.is_terminal() && (other.desired == TaskState::Running || has_started)
     };
     task.on_partition == OnPartition::Stop && state.tasks_beside(task).any(has_taken_over)
+}
+
+/// Whether a volume of the task has failed over to another node. The task must not start again on
+/// the stale data that is left, even if its replacement has ended meanwhile.
+fn has_lost_its_data(state: &State, task: &Task) -> bool {
+    state.volumes_of(task).any(|volume| Some(volume.node_id) != task.node_id)
 }
 
 fn rest(state: &State, task: &Task) -> Duration {

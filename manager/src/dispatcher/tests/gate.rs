@@ -2,6 +2,7 @@
 //! paused time.
 
 use super::{Fixture, NODE, heartbeat, next};
+use crate::dispatcher::gate::Gate;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest};
 use shoal_model::network::{
@@ -10,10 +11,11 @@ use shoal_model::network::{
 };
 use shoal_model::node::{NodeDescription, NodeState};
 use shoal_model::session::{AssignmentChange, ManagerMessage, NodeMessage, NodeVolumes};
-use shoal_model::spec::EndpointMode;
+use shoal_model::spec::{EndpointMode, OnPartition};
+use shoal_model::task::VolumeAttachment;
 use shoal_model::{
     Meta, NetworkId, NodeId, NodeStatus, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSpec,
-    TaskState, TaskStatus, Version, testing,
+    TaskState, TaskStatus, Version, Volume, VolumeId, testing,
 };
 use shoal_rules::task::is_lost;
 use shoal_store::consensus::{Consensus, Leadership};
@@ -467,6 +469,41 @@ async fn what_was_replaced_on_a_lost_node_never_hears_that_it_is_to_run() {
     setup.until_lost(false).await;
     let mut second = setup.fixture.connect_and_greet(NODE).await;
     assert_eq!(told_first(&mut second).await, TaskState::Shutdown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_does_not_hold_a_task_that_has_lost_its_slot_or_its_data() {
+    let setup = Setup::new(EndpointMode::Vip).await;
+    let volume = |bits, node_id| Volume::new(VolumeId::from_bits(bits), "data".to_owned(), node_id);
+    let [at_home, failed_over] = [volume(1, NODE), volume(2, OTHER)];
+    let create = |it: &Volume| StoreAction::Create(Object::Volume(Box::new(it.clone())));
+    setup.fixture.propose(vec![create(&at_home), create(&failed_over)]).await;
+    // The stored task stands for the replacement of the one that the gate is asked about.
+    let is_held = |on_partition, volume: &Volume| {
+        let state = setup.fixture.store.view();
+        let name = volume.name.clone();
+        let old = Task {
+            id: TaskId::from_bits(69),
+            desired: TaskState::Shutdown,
+            status: testing::status(TaskState::Running),
+            on_partition,
+            volumes: vec![VolumeAttachment {
+                volume_id: volume.id,
+                name,
+                must_exist: true,
+                epoch: None,
+            }],
+            ..Task::clone(state.task(TASK).unwrap())
+        };
+        Gate::new(Instant::now()).holds(&state, &old, Instant::now())
+    };
+    assert!(is_held(OnPartition::Keep, &at_home));
+    assert!(!is_held(OnPartition::Stop, &at_home));
+    setup.fixture.propose(vec![report(TaskState::Failed, false)]).await;
+    for on_partition in [OnPartition::Keep, OnPartition::Stop] {
+        assert!(is_held(on_partition, &at_home), "{on_partition:?}");
+        assert!(!is_held(on_partition, &failed_over), "{on_partition:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
