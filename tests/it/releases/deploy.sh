@@ -122,6 +122,10 @@ has "add the line \`password.txt\` to $(pwd -P)/.dockerignore" cat "$said"
 has 'The build does not get `app.env`' cat "$said"
 has 'did you mean `shoal.drain-timeout`?' cat "$said"
 has 'write `stopped-page=CONFIG`' cat "$said"
+cp app.env app.env.bak
+deploy --plan
+has 'The build does not get `app.env`, `app.env.bak`' cat "$said"
+rm app.env.bak
 printf '*.txt\napp.env\n' >.dockerignore
 deploy --plan
 no_match dockerignore "$said"

@@ -7,11 +7,15 @@ use super::litter::is_litter;
 use crate::checkout::{ContextFilter, git, is_bookkeeping};
 use crate::commands::build_context::LocalContext;
 use shoal_model::stack::Dialect;
+use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 /// How many files one note names.
 const NAMES_MAX: usize = 5;
+
+/// The words that mark a file as a copy of another, as in `.env.bak`.
+const COPY_WORDS: &[&str] = &["backup", "bak", "copy", "old", "orig", "save"];
 
 /// How to send the context, and the lines that tell the user about it. What the Dockerfile or an
 /// exception in `.dockerignore` names is sent. So is everything in Swarm's dialect, where a stack
@@ -32,7 +36,8 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
     let omits_git = !is_wanted(Path::new(".git")) && !words.contains(&"git");
     let checkout = loaded.paths.checkout.clone();
     let (mut left_out, mut notes) = (Vec::new(), Vec::new());
-    let existing = loaded.private_files.iter().filter(|path| path.is_file());
+    let private_files = with_copies(&loaded.private_files);
+    let existing = private_files.iter().filter(|path| path.is_file());
     for file in existing.filter_map(|path| path.canonicalize().ok()) {
         let Ok(path) = file.strip_prefix(&context.dir) else { continue };
         if is_excepted(path) || context.rules.excludes(path.as_os_str().as_bytes()).unwrap_or(false)
@@ -50,7 +55,7 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
             left_out.push(path.to_owned());
         }
     }
-    let mut ignored = ignored_by_git(context, loaded);
+    let mut ignored = ignored_by_git(context, &private_files);
     ignored.retain(|path| !is_excepted(path) && !words.iter().any(|word| path == Path::new(word)));
     let (litter, sent): (Vec<_>, Vec<_>) =
         ignored.into_iter().partition(|path| is_litter(path, &dockerfile) && !is_wanted(path));
@@ -74,21 +79,47 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
     (ContextFilter { checkout, left_out, omits_git }, notes)
 }
 
-/// Whether the path is a private file, or a folder with nothing else in it.
-fn is_private(path: &Path, loaded: &Loaded) -> bool {
-    let files = &loaded.private_files;
+/// The files, and the copies of them that lie in the same folders.
+fn with_copies(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+    let copies = files.iter().flat_map(|file| {
+        let beside = file.parent().and_then(|folder| folder.read_dir().ok());
+        let beside = beside.into_iter().flatten().flatten().map(|entry| entry.path());
+        beside.filter(move |other| is_named_as_copy(other, file))
+    });
+    copies.chain(files.iter().cloned()).collect()
+}
+
+/// Whether `path` has a name that people, editors or the Finder give to a copy of `original`. Any
+/// other name, such as `.env.production`, may be an input of the build.
+fn is_named_as_copy(path: &Path, original: &Path) -> bool {
+    let [name, original] = [path, original].map(|it| it.file_name().unwrap_or_default());
+    let (name, original) = (name.to_string_lossy(), original.to_string_lossy());
+    let is_mark = |mark: &str| {
+        let word = mark.trim_matches(|letter: char| !letter.is_alphabetic()).to_lowercase();
+        mark.starts_with(['.', '-', '_', ' ', '~'])
+            && (word.is_empty() || COPY_WORDS.contains(&word.as_str()))
+    };
+    // The mark follows the whole name, or precedes its extension.
+    let ends = [Some(original.len()), original.rfind('.').filter(|at| *at > 0)];
+    ends.into_iter().flatten().map(|end| original.split_at(end)).any(|(stem, extension)| {
+        name.strip_prefix(stem).and_then(|rest| rest.strip_suffix(extension)).is_some_and(is_mark)
+    })
+}
+
+/// Whether the path is one of the private `files`, or a folder with nothing else in it.
+fn is_private(path: &Path, files: &BTreeSet<PathBuf>) -> bool {
     files.contains(path)
         || path.read_dir().is_ok_and(|all| all.flatten().all(|it| files.contains(&it.path())))
 }
 
 /// The topmost paths that git ignores, and that no other rule keeps out of the context.
-fn ignored_by_git(context: &LocalContext, loaded: &Loaded) -> Vec<PathBuf> {
+fn ignored_by_git(context: &LocalContext, private_files: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     let listing = git(&context.dir, &["ls-files", "-zoi", "--exclude-standard", "--directory"]);
     let listing = String::from_utf8_lossy(&listing);
     let is_stray = |name: &&str| {
         *name != "."
             && !is_bookkeeping(Path::new(name))
-            && !is_private(&context.dir.join(name), loaded)
+            && !is_private(&context.dir.join(name), private_files)
             && !context.rules.excludes(name.as_bytes()).unwrap_or(false)
     };
     let names = listing.split_terminator('\0').map(|name| name.trim_end_matches('/'));
@@ -101,5 +132,28 @@ fn listed(paths: &[PathBuf]) -> String {
     match paths.len().saturating_sub(NAMES_MAX) {
         0 => names,
         more => format!("{names} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_of_a_private_file_is_known_by_its_name() {
+        let is_copy = |name, original| is_named_as_copy(Path::new(name), Path::new(original));
+        for name in [".env.bak", ".env.BAK2", ".env~", ".env copy 2", ".env.2027-01-04", ".env-old"]
+        {
+            assert!(is_copy(name, ".env"), "{name}");
+        }
+        for name in ["token copy.txt", "token.old.txt", "token.txt.save.1", "token (1).txt"] {
+            assert!(is_copy(name, "token.txt"), "{name}");
+        }
+        for name in [".env", ".env.production", ".env.local", ".env.example", ".envrc", "old.env"] {
+            assert!(!is_copy(name, ".env"), "{name}");
+        }
+        for name in ["token.js", "tokens.txt", "token2.txt", "token.old.js", "token.txt.d"] {
+            assert!(!is_copy(name, "token.txt"), "{name}");
+        }
     }
 }
