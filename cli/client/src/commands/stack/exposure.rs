@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 /// How many files one note names.
 const NAMES_MAX: usize = 5;
 
-/// The words that mark a file as a copy of another, as in `.env.bak`.
-const COPY_WORDS: &[&str] = &["backup", "bak", "copy", "old", "orig", "save"];
+/// The words that mark a file as a copy of another, as in `.env.bak`. A time has `t` and `z`.
+const COPY_WORDS: &str =
+    "another back backup bak bk bkp copy old orig original prev previous save swo swp t temp tmp z";
 
 /// How to send the context, and the lines that tell the user about it. What the Dockerfile or an
 /// exception in `.dockerignore` names is sent. So is everything in Swarm's dialect, where a stack
@@ -79,9 +80,10 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
     (ContextFilter { checkout, left_out, omits_git }, notes)
 }
 
-/// The files, and the copies of them that lie in the same folders.
+/// The files, and the copies that lie beside them or beside the targets of their links.
 fn with_copies(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
-    let copies = files.iter().flat_map(|file| {
+    let targets = Vec::from_iter(files.iter().filter_map(|file| file.canonicalize().ok()));
+    let copies = files.iter().chain(&targets).flat_map(|file| {
         let beside = file.parent().and_then(|folder| folder.read_dir().ok());
         let beside = beside.into_iter().flatten().flatten().map(|entry| entry.path());
         beside.filter(move |other| is_named_as_copy(other, file))
@@ -94,16 +96,18 @@ fn with_copies(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
 fn is_named_as_copy(path: &Path, original: &Path) -> bool {
     let [name, original] = [path, original].map(|it| it.file_name().unwrap_or_default());
     let (name, original) = (name.to_string_lossy(), original.to_string_lossy());
-    let is_mark = |mark: &str| {
-        let word = mark.trim_matches(|letter: char| !letter.is_alphabetic()).to_lowercase();
-        mark.starts_with(['.', '-', '_', ' ', '~'])
-            && (word.is_empty() || COPY_WORDS.contains(&word.as_str()))
-    };
-    // The mark follows the whole name, or precedes its extension.
-    let ends = [Some(original.len()), original.rfind('.').filter(|at| *at > 0)];
-    ends.into_iter().flatten().map(|end| original.split_at(end)).any(|(stem, extension)| {
-        name.strip_prefix(stem).and_then(|rest| rest.strip_suffix(extension)).is_some_and(is_mark)
-    })
+    let dot = original.rfind('.').filter(|at| *at > 0);
+    let (stem, extension) = original.split_at(dot.unwrap_or(original.len()));
+    let Some((before, after)) = name.split_once(stem) else { return false };
+    let marks = format!("{before} {}", after.replacen(extension, "", 1)).to_lowercase();
+    let words = marks.split(|letter: char| !letter.is_alphabetic());
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    // `db.env.1` and `db.bak` are copies of `db.env`, but `db.1` and `backup-db` are not.
+    let replaces_extension = before.is_empty() && after.starts_with('.') && !words.is_empty();
+    name != original
+        && !after.starts_with(char::is_alphanumeric)
+        && (after.contains(extension) || replaces_extension)
+        && words.iter().all(|word| COPY_WORDS.split(' ').any(|known| known == *word))
 }
 
 /// Whether the path is one of the private `files`, or a folder with nothing else in it.
@@ -146,13 +150,29 @@ mod tests {
         {
             assert!(is_copy(name, ".env"), "{name}");
         }
+        for name in [".env.swp", "#.env#", ".env.bak.old", ".env.bk-2027-01-04T10", " - Copy.env"] {
+            assert!(is_copy(name, ".env"), "{name}");
+        }
+        for name in ["token.bak", ".token.txt.swp", "old-token.txt"] {
+            assert!(is_copy(name, "token.txt"), "{name}");
+        }
         for name in ["token copy.txt", "token.old.txt", "token.txt.save.1", "token (1).txt"] {
             assert!(is_copy(name, "token.txt"), "{name}");
         }
-        for name in [".env", ".env.production", ".env.local", ".env.example", ".envrc", "old.env"] {
+        for name in [".env", ".env.production", ".env.local", ".env.example", ".envrc", "db.env"] {
             assert!(!is_copy(name, ".env"), "{name}");
         }
-        for name in ["token.js", "tokens.txt", "token2.txt", "token.old.js", "token.txt.d"] {
+        for name in [
+            "token.js",
+            "tokens.txt",
+            "token2.txt",
+            "token.old.js",
+            "token.txt.d",
+            "token",
+            "token.1",
+            "backup-token",
+            "token_old",
+        ] {
             assert!(!is_copy(name, "token.txt"), "{name}");
         }
     }
