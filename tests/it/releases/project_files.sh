@@ -227,6 +227,20 @@ writing() {
     is row run_in again_db 'cat /db/rows'
     mkdir db; echo table >db/schema; git init -q; git add db
     refused 'git tracks files in it' shoal deploy
+
+    # So does one with a name of its own, in a volume that was there before and has no labels.
+    in_project named
+    shoal volume create earlier
+    echo 'services: {db: {image: busybox, command: sleep 1000, stop_signal: KILL, volumes: ["./db:/db"]}}
+volumes: {dir-db: {name: earlier}}' >compose.yaml
+    shoal deploy
+    run_in named_db 'echo row >/db/rows'
+    shoal stack rm named
+    soon is '' docker ps -aqf name=named_db
+    shoal volume create unused
+    soon has unused shoal volume prune -af
+    shoal deploy
+    is row run_in named_db 'cat /db/rows'
 }
 
 "$1"

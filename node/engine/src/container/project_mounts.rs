@@ -12,6 +12,7 @@ use crate::error::{EngineError, Result, chain};
 use crate::images::resolve_error;
 use crate::images::rootfs::Layers;
 use crate::info::{MountPoint, MountPointKind};
+use crate::volume::marks::Mark;
 use crate::volume::mounts::MountRequest;
 use crate::volume::{GetVolume, fill_mount, project_copy};
 use shoal_image::Image;
@@ -61,6 +62,13 @@ pub(super) async fn prepare(
 ) -> Result<()> {
     for point in points.iter_mut().filter(|point| point.is_project_copy()) {
         fill(env, point).await?;
+    }
+    for point in points.iter().filter(|point| is_data_folder(config, point)) {
+        // The mark keeps a prune away, also from a volume that was made without the mount's labels.
+        // A plugin's volume may have no directory here.
+        let dir = env.volume_dir.path(&point.name);
+        let mark = move || if dir.is_dir() { Mark::DataFolder.set(&dir, true) } else { Ok(()) };
+        blocking("mark of a folder for data", mark).await?;
     }
     let is_own = |point: &&MountPoint| point.is_project_copy() || is_data_folder(config, point);
     let own: Vec<_> = points.iter().filter(is_own).cloned().collect();

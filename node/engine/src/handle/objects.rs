@@ -411,7 +411,7 @@ impl EngineHandle {
                 continue;
             }
             // Under Compose, a project's folder for data is no volume, and no prune touches it.
-            // One that was adopted has no labels, and one that the file has renamed has only those.
+            // One that no container has mounted here is known only by its name or its labels.
             if volume.name.contains(&format!("_{VOLUME_KEY_PREFIX}"))
                 || volume.labels.contains_key(PATH_LABEL)
             {

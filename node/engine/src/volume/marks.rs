@@ -45,6 +45,8 @@ pub(crate) enum Mark {
     Copied,
     /// Only one container at a time may write to it.
     OneWriter,
+    /// A container has mounted it as a project's folder for data.
+    DataFolder,
 }
 
 impl Mark {
@@ -56,6 +58,7 @@ impl Mark {
             Self::Fenced => "mark.fenced",
             Self::Copied => "mark.copied",
             Self::OneWriter => "mark.one-writer",
+            Self::DataFolder => "mark.data-folder",
         }
     }
 

@@ -89,7 +89,11 @@ impl VolumeDir {
         let has = |mark: Mark| mark.is_on(&self.path(name));
         let is_unknown = Stamp::read(&self.path(name))?
             .is_some_and(|stamp| !self.2.confirmed.borrow().contains(&stamp));
-        Ok(is_unknown || has(Mark::Aside)? || has(Mark::Copied)? || has(Mark::Closed)?)
+        Ok(is_unknown
+            || has(Mark::Aside)?
+            || has(Mark::Copied)?
+            || has(Mark::Closed)?
+            || has(Mark::DataFolder)?)
     }
 
     /// All volumes that have a stamp, or were set aside.
