@@ -286,7 +286,7 @@ impl Server {
                 let unauthenticated =
                     if identity.is_some() { &self.unknown } else { &self.anonymous };
                 let place = unauthenticated.enter(canonical(connection.remote_address()).ip());
-                if let Some(ip) = unauthenticated.evict_beyond(UNAUTHENTICATED_PEERS_MAX)
+                if let Some(ip) = unauthenticated.evict_beyond(UNAUTHENTICATED_PEERS_MAX, 1)
                     && let Some(total) = self.evictions.count()
                 {
                     warn!(%ip, total, "too many peers that are not nodes; closing those of the busiest address");

@@ -67,7 +67,10 @@ impl Unauthenticated {
 
     /// With more peers than `places`, evicts the oldest silent peer of the busiest address, and
     /// returns that address.
-    pub fn evict_beyond(&self, places: usize) -> Option<IpAddr> {
+    ///
+    /// An honest client may open `usual` connections at once. If no address has more, the older
+    /// half of the peers goes first, so that such a client is not evicted as soon as it arrives.
+    pub fn evict_beyond(&self, places: usize, usual: usize) -> Option<IpAddr> {
         let peers = &mut self.lock().peers;
         if peers.len() <= places {
             return None;
@@ -76,9 +79,10 @@ impl Unauthenticated {
         for peer in peers.values() {
             *held.entry(peer.ip).or_default() += 1;
         }
-        let (&ticket, _) = peers.iter().max_by_key(|(ticket, peer)| {
+        let (_, (&ticket, _)) = peers.iter().enumerate().max_by_key(|(rank, (_, peer))| {
             let silent = peer.first_call.is_none_or(|at| at.elapsed() > CALL_GRACE);
-            (held[&peer.ip], silent, Reverse(**ticket))
+            let (held, is_in_older_half) = (held[&peer.ip], *rank < places / 2);
+            (held.max(usual), silent, is_in_older_half, held, Reverse(*rank))
         })?;
         let peer = peers.remove(&ticket)?;
         peer.evicted.cancel();
@@ -136,13 +140,26 @@ mod tests {
         let places = [1, 2, 2, 2, 3].map(|host| all.enter(ip(host)));
         places[1].note_call();
         let evicted = || places.each_ref().map(|place| place.evicted.is_cancelled());
-        assert_eq!(all.evict_beyond(5), None);
-        assert_eq!(all.evict_beyond(4), Some(ip(2)));
+        assert_eq!(all.evict_beyond(5, 1), None);
+        assert_eq!(all.evict_beyond(4, 1), Some(ip(2)));
         assert_eq!(evicted(), [false, false, true, false, false]);
         // Calling on every connection does not protect an address.
         places[3].note_call();
-        all.evict_beyond(3);
+        all.evict_beyond(3, 1);
         assert_eq!(evicted(), [false, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_client_with_several_connections_outlasts_the_older_half() {
+        let all = Unauthenticated::default();
+        let enter = |host| (all.enter(ip(host)), all.evict_beyond(32, 4)).0;
+        let _holders: Vec<_> = (10..42).map(enter).collect();
+        let client = [1; 4].map(enter);
+        let _later: Vec<_> = (50..63).map(enter).collect();
+        assert!(client.iter().all(|place| !place.evicted.is_cancelled()));
+        // One more than is usual makes it the busiest address.
+        let _fifth = enter(1);
+        assert!(client[0].evicted.is_cancelled());
     }
 
     #[test]

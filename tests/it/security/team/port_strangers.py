@@ -147,6 +147,12 @@ def a_member_gets_in_when_all_places_have_just_been_taken():
     for _ in range(3):
         expect(200, "GET", "/_ping", LOGIN, over=connect("127.0.0.4"))
         crowd.append(secured(f"127.0.2.{len(crowd) - STRANGERS_MAX}"))
+    # A browser opens six connections before it logs in on any of them.
+    browser = [connect("127.0.0.5") for _ in range(6)]
+    for connection in browser:
+        connection.connect()
+    for connection in browser:
+        expect(200, "GET", "/_ping", LOGIN, over=connection)
     for connection in crowd:
         connection.close()
 

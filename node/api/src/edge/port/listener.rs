@@ -25,6 +25,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// oldest. A finished handshake gives no protection: anybody can fill all places with those, and
 /// the one to go would then be each new connection, also a member's.
 const STRANGERS_MAX: usize = 256;
+
+/// How many connections one member may open at once: a browser opens six, and `shoal` two.
+const CONNECTIONS_OF_A_CLIENT: usize = 8;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a stranger has after the handshake to send a request and read the answer. A login may
 /// wait for a provider.
@@ -137,7 +140,7 @@ impl Shared {
 
     async fn serve(&self, stream: TcpStream, from: SocketAddr) -> io::Result<()> {
         let place = self.strangers.enter(from.ip());
-        self.strangers.evict_beyond(STRANGERS_MAX);
+        self.strangers.evict_beyond(STRANGERS_MAX, CONNECTIONS_OF_A_CLIENT);
         let tls = Arc::clone(&self.tls.borrow());
         let handshake = timeout(HANDSHAKE_TIME_MAX, tls.accept(stream));
         let Some(stream) = place.evicted.run_until_cancelled(handshake).await else {
