@@ -194,7 +194,7 @@ pub enum AssignmentsKind {
 /// One change of what is assigned to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AssignmentChange {
-    /// The node runs this task, or its desired state has changed.
+    /// The node runs this task, or its desired state has changed. See also [`Task::is_draining`].
     UpdateTask(Box<Task>),
     /// The task's record is gone. The node stops the task if it runs, and forgets it.
     RemoveTask(TaskId),

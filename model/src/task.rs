@@ -454,6 +454,19 @@ impl Task {
         self.stack.name(&self.spec.container.labels)
     }
 
+    /// This running task as its node gets it while the leader holds its stop request back.
+    #[must_use]
+    pub fn as_draining(&self) -> Self {
+        Self { desired: TaskState::Ready, ..self.clone() }
+    }
+
+    /// Whether this is an assignment from [`Self::as_draining`]: the node lets a running container
+    /// go on, but starts none. No stored task is running while it is only wanted ready. An older
+    /// node keeps the desired state that it had.
+    pub fn is_draining(&self) -> bool {
+        self.desired == TaskState::Ready && self.status.state == TaskState::Running
+    }
+
     /// The name of its container and in `service ps`: `web.3`, `web.<node id>`, or `web.run` for a
     /// one-off task.
     pub fn name(&self) -> String {

@@ -89,8 +89,7 @@ fn same_for_node(before: &Task, after: &Task) -> bool {
 /// Whether a task's stop request must be held back.
 pub type Holds<'a> = &'a dyn Fn(&Task) -> bool;
 
-/// The task as sent to its node: a held task is to keep running. Credentials precede it while it
-/// may need its image.
+/// The task as sent to its node, after its credentials if it may still need its image.
 fn changes_for(
     state: &State,
     task: &Task,
@@ -105,10 +104,7 @@ fn changes_for(
 }
 
 fn task_update(task: &Task, holds: Holds<'_>) -> AssignmentChange {
-    let mut sent = Task::clone(task);
-    if holds(task) {
-        sent.desired = TaskState::Running;
-    }
+    let sent = if holds(task) { task.as_draining() } else { task.clone() };
     AssignmentChange::UpdateTask(Box::new(sent))
 }
 

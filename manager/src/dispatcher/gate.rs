@@ -88,7 +88,7 @@ fn is_away(state: &State, task: &Task) -> bool {
 }
 
 /// Whether the task must never run beside another one of its slot, and such a one runs or is to.
-/// A held task is sent as one that should run, so its node would start it again.
+/// If it were held, it would go on running, and an older node would even start it again.
 ///
 /// The task's own status can't tell: it stays `Running` until its node reports, and a leader that
 /// began after the node's return has never seen the node away.
@@ -100,8 +100,8 @@ fn is_fenced_and_replaced(state: &State, task: &Task) -> bool {
     task.on_partition == OnPartition::Stop && state.tasks_beside(task).any(has_taken_over)
 }
 
-/// Whether a volume of the task has failed over to another node. The task must not start again on
-/// the stale data that is left, even if its replacement has ended meanwhile.
+/// Whether a volume of the task has failed over to another node. The task must not work on the
+/// stale data that is left, even if its replacement has ended meanwhile.
 fn has_lost_its_data(state: &State, task: &Task) -> bool {
     state.volumes_of(task).any(|volume| Some(volume.node_id) != task.node_id)
 }

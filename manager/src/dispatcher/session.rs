@@ -19,7 +19,6 @@ use shoal_model::level;
 use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::{AssignmentsMessage, ManagerMessage, NodeMessage};
-use shoal_model::spec::OnPartition;
 use shoal_model::{NodeId, SessionId, Task};
 use shoal_rules::clones::Applicant;
 use shoal_store::consensus::ProposeError;
@@ -461,13 +460,10 @@ impl Active {
         }
         // While the store shows the node as down, the orchestrator may replace its fenced tasks at
         // any moment. The node must learn of every such decision before a lease lets it start them
-        // again. Its other tasks are back in rotation, so they drain as usual.
+        // again.
         let is_down = is_going_down || is_down(&state, self.node_id);
         if std::mem::replace(&mut self.was_down, is_down) && !is_down {
-            let holds = |task: &Task| {
-                task.on_partition == OnPartition::Keep
-                    && self.term.gate.holds(&state, task, Instant::now())
-            };
+            let holds = |task: &Task| self.term.gate.holds(&state, task, Instant::now());
             let messages = assignments::complete(&state, self.node_id, self.sequence, &holds);
             self.send_assignments(messages).await?;
         }

@@ -22,6 +22,8 @@ pub enum Wanted {
     /// The task is prepared, but not started.
     Ready,
     Running,
+    /// The task is about to be stopped. A running container goes on, but none is started.
+    Draining,
     /// Stopped; the record and the ended container are kept.
     Shutdown,
     /// The task is stopped, and nothing of it is kept.
@@ -78,13 +80,18 @@ pub fn next(situation: &Situation) -> Action {
             Phase::Created => Action::Remove,
             Phase::Absent | Phase::Exited(_) => end_report(situation),
         },
-        Wanted::Ready | Wanted::Running if situation.observed.is_terminal() => {
+        Wanted::Ready | Wanted::Running | Wanted::Draining if situation.observed.is_terminal() => {
             // A task that has ended never runs again.
             match situation.phase {
                 Phase::Running => Action::Stop,
                 Phase::Absent | Phase::Created | Phase::Exited(_) => Action::Wait,
             }
         }
+        Wanted::Draining => match situation.phase {
+            Phase::Running | Phase::Exited(ExitResponse::End(_)) => advance(situation),
+            Phase::Created => Action::Remove,
+            Phase::Absent | Phase::Exited(ExitResponse::Restart(_)) => end_report(situation),
+        },
         Wanted::Ready | Wanted::Running => advance(situation),
     }
 }
@@ -165,6 +172,16 @@ mod tests {
         check(running, Wanted::Running, RESTART, Action::Replace);
         check(running, Wanted::Running, Phase::Absent, Action::Create);
         check(running, Wanted::Running, FAILED, Action::Report(TaskState::Failed));
+    }
+
+    #[test]
+    fn a_draining_task_keeps_a_running_container_and_starts_none() {
+        let (running, down) = (TaskState::Running, Action::Report(TaskState::Shutdown));
+        check(running, Wanted::Draining, Phase::Running, Action::Follow);
+        check(running, Wanted::Draining, FAILED, Action::Report(TaskState::Failed));
+        check(running, Wanted::Draining, RESTART, down);
+        check(running, Wanted::Draining, Phase::Absent, down);
+        check(running, Wanted::Draining, Phase::Created, Action::Remove);
     }
 
     #[test]

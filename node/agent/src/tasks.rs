@@ -403,7 +403,9 @@ impl Tasks {
         state.volumes_seen.extend(volumes);
         // A stop request is never undone: a new leader may not know yet that its predecessor sent
         // it.
-        if let Some(known) = &known {
+        if let Some(known) = &known
+            && (known.task.desired > TaskState::Running || !task.is_draining())
+        {
             task.desired = task.desired.max(known.task.desired);
         }
         let assignment = Assignment {

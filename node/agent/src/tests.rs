@@ -739,6 +739,21 @@ async fn a_stop_task_that_is_fenced_during_a_restart_runs_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_fenced_task_that_drains_does_not_run_again() {
+    let mut fenced = Task { on_partition: OnPartition::Stop, ..task() };
+    let mut fixture = Fixture::new().await;
+    fixture.session(vec![fenced.clone()]).await.until_state(ID, TaskState::Running).await;
+    fixture.agent.shutdown().await;
+    fixture.runtime.end(ID, &Exit { interrupted: true, ..exit(137) });
+    let mut fixture = start(fixture.runtime, fixture.disk).await;
+    fenced.status.state = TaskState::Running;
+    let mut manager = fixture.session(vec![fenced.as_draining()]).await;
+    manager.until_state(ID, TaskState::Shutdown).await;
+    assert_eq!(fixture.runtime.running(), 0);
+    assert_eq!(fixture.agent.statuses()[0].1.restarts, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stop_task_that_loses_its_lease_during_a_start_does_not_fail() {
     let mut fenced = Task { on_partition: OnPartition::Stop, ..task() };
     Arc::make_mut(&mut fenced.spec).restart.max_attempts = Some(1);

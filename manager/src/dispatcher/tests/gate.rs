@@ -124,11 +124,11 @@ impl Fixture {
 
 impl Setup {
     async fn new(mode: EndpointMode) -> Self {
-        Self::with(mode, TaskState::Running).await
+        Self::with(mode, TaskState::Running, OnPartition::Keep).await
     }
 
     /// With a task in that state.
-    async fn with(mode: EndpointMode, state: TaskState) -> Self {
+    async fn with(mode: EndpointMode, state: TaskState, on_partition: OnPartition) -> Self {
         let fixture = Fixture::new(2).await;
         fixture
             .propose(vec![
@@ -150,6 +150,7 @@ impl Setup {
             node_id: None,
             spec: Arc::new(task_spec()),
             status: testing::status(TaskState::Pending),
+            on_partition,
             ..super::task(70, NODE)
         };
         let create = StoreAction::Create(Object::Task(Box::new(pending)));
@@ -391,7 +392,7 @@ async fn what_is_found_by_name_alone_waits_as_long_as_an_answer_lives() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_that_never_ran_is_told_at_once() {
-    let mut setup = Setup::with(EndpointMode::Vip, TaskState::Starting).await;
+    let mut setup = Setup::with(EndpointMode::Vip, TaskState::Starting, OnPartition::Keep).await;
     let _feeds = (setup.feed(NODE).await, setup.feed(OTHER).await);
     setup.want(TaskState::Shutdown).await;
     assert_eq!(setup.told_within(SOON).await, Some(TaskState::Shutdown));
@@ -414,15 +415,17 @@ async fn a_task_that_was_ready_a_moment_ago_is_held() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_drains_also_if_its_node_has_just_come_back() {
-    let mut setup = Setup::new(EndpointMode::Vip).await;
-    setup.until_lost(true).await;
-    setup.session = setup.fixture.connect_and_greet(NODE).await;
-    assert_eq!(told_first(&mut setup.session).await, TaskState::Running);
-    setup.until_lost(false).await;
-    setup.want(TaskState::Shutdown).await;
-    // The first heartbeat after the return brings all assignments once more.
-    assert_eq!(setup.told_within(SOON).await, Some(TaskState::Running));
-    assert_eq!(setup.told_within(LONG).await, Some(TaskState::Shutdown));
+    for on_partition in [OnPartition::Keep, OnPartition::Stop] {
+        let mut setup = Setup::with(EndpointMode::Vip, TaskState::Running, on_partition).await;
+        setup.until_lost(true).await;
+        setup.session = setup.fixture.connect_and_greet(NODE).await;
+        assert_eq!(told_first(&mut setup.session).await, TaskState::Running);
+        setup.until_lost(false).await;
+        setup.want(TaskState::Shutdown).await;
+        // The first heartbeat after the return brings all assignments once more.
+        assert_eq!(setup.told_within(SOON).await, Some(TaskState::Ready));
+        assert_eq!(setup.told_within(LONG).await, Some(TaskState::Shutdown));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -518,12 +521,12 @@ async fn a_held_task_that_ends_is_held_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_begins_meanwhile_is_told_that_the_task_runs() {
+async fn a_session_that_begins_meanwhile_is_told_that_the_task_drains() {
     let mut setup = Setup::new(EndpointMode::Vip).await;
     let mut feeds = [setup.feed(NODE).await, setup.feed(OTHER).await];
     setup.want(TaskState::Shutdown).await;
     let mut session = setup.fixture.connect_and_greet(NODE).await;
-    assert_eq!(told_first(&mut session).await, TaskState::Running);
+    assert_eq!(told_first(&mut session).await, TaskState::Ready);
     setup.session = session;
     for feed in &mut feeds {
         feed.update().await;
@@ -552,7 +555,7 @@ async fn a_new_leader_starts_the_wait_over() {
             break desired;
         }
     };
-    assert_eq!(told, TaskState::Running, "what was held is held again");
+    assert_eq!(told, TaskState::Ready, "what was held is held again");
     setup.session = session;
     setup.other = setup.fixture.connect(OTHER);
     hello(&mut setup.other, OTHER).await;

@@ -64,6 +64,7 @@ impl Assignment {
             TaskState::Remove => Wanted::Gone,
             // The managers count the task as ended, and may have replaced it already.
             _ if self.task.status.state.is_terminal() => Wanted::Shutdown,
+            _ if self.task.is_draining() => Wanted::Draining,
             TaskState::Running => Wanted::Running,
             desired if desired > TaskState::Running => Wanted::Shutdown,
             _ => Wanted::Ready,
