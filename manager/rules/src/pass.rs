@@ -34,11 +34,6 @@ impl Moment {
         Self { wall, elapsed, since_jump: watch.since_jump(elapsed) }
     }
 
-    /// Whether this is the reading that has noticed a jump.
-    pub fn has_just_jumped(self) -> bool {
-        self.since_jump == Some(Duration::ZERO)
-    }
-
     /// How much time has certainly passed since the stored time `at`. After a jump of the clock,
     /// the count begins anew.
     pub fn age(self, at: Timestamp) -> Duration {

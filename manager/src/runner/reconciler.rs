@@ -99,10 +99,11 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
     loop {
         let state = view::<R>(context);
         let elapsed = started.elapsed() + context.clock.skipped().saturating_sub(skipped);
-        let now = Moment::read(&mut clock, context.clock.now(), elapsed);
+        let wall = context.clock.now();
         // A jump of the wall clock calls for a full pass, because the loop's alarms were computed
         // from the old time.
-        is_full |= now.has_just_jumped();
+        is_full |= clock.look(wall, elapsed).is_some();
+        let now = Moment::read(&mut clock, wall, elapsed);
         let is_long = std::mem::take(&mut changes) >= CHANGES_IN_LONG_PASS
             || (is_full && state.tasks_len() >= TASKS_IN_LONG_PASS);
         let mut plan = || {

@@ -37,6 +37,17 @@ async fn the_pass_that_notices_a_jump_of_the_clock_is_a_full_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_jump_causes_only_one_full_pass_even_if_no_time_passes() {
+    let mut manager = Manager::start();
+    manager.calls_after(Duration::ZERO).await;
+    manager.clock.advance(Duration::from_secs(3_600));
+    manager.create_node(NodeId::from_bits(2)).await;
+    assert_eq!(manager.calls.recv().await, Some("note"));
+    manager.create_node(NodeId::from_bits(3)).await;
+    assert_eq!(manager.calls_after(Duration::ZERO).await, "reset plan note plan");
+}
+
+#[tokio::test(start_paused = true)]
 async fn passes_go_on_beside_a_job_and_its_end_causes_one() {
     let mut manager = Manager::start();
     manager.calls_after(Duration::ZERO).await;

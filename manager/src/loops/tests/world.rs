@@ -198,10 +198,11 @@ impl World {
         for _ in 0..ROUNDS_MAX {
             self.now += Duration::from_nanos(1);
             let wall = self.wall();
-            let moment = Moment::read(&mut self.clock, wall, self.now - self.led_since);
-            if moment.has_just_jumped() {
+            let elapsed = self.now - self.led_since;
+            if self.clock.look(wall, elapsed).is_some() {
                 self.ask_for_full_passes();
             }
+            let moment = Moment::read(&mut self.clock, wall, elapsed);
             let before = self.state.version();
             let plan = self.deployer.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
