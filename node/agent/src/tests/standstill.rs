@@ -2,6 +2,7 @@
 
 use super::{Fixture, ID, Manager, task};
 use shoal_model::session::AssignmentsKind::{Complete, Incremental};
+use shoal_model::spec::OnPartition;
 use shoal_model::task::VolumeAttachment;
 use shoal_model::volume::found::Standstill;
 use shoal_model::{Task, TaskId, TaskState, VolumeId};
@@ -67,8 +68,10 @@ async fn a_node_that_owes_its_report_keeps_only_the_unlisted_tasks_that_have_vol
 #[tokio::test(start_paused = true)]
 async fn a_task_that_waits_is_not_ready_even_if_the_managers_know_a_later_state_than_its_node() {
     let mut fixture = Fixture::new().await;
-    let mut waiting = Task { desired: TaskState::Ready, ..task() };
+    // The task waits for a lease.
+    let mut waiting = Task { on_partition: OnPartition::Stop, ..task() };
     let mut manager = fixture.session(vec![waiting.clone()]).await;
+    manager.answers = false;
     manager.until_state(ID, TaskState::Ready).await;
     waiting.status.state = TaskState::Running;
     waiting.status.ready = true;
