@@ -461,8 +461,8 @@ impl Task {
     }
 
     /// Whether this is an assignment from [`Self::as_draining`]: the node lets a running container
-    /// go on, but starts none. No stored task is running while it is only wanted ready. An older
-    /// node keeps the desired state that it had.
+    /// go on, but starts none. No stored task is running while it is only wanted ready, unless the
+    /// store was restored from an older backup. An older node keeps the desired state that it had.
     pub fn is_draining(&self) -> bool {
         self.desired == TaskState::Ready && self.status.state == TaskState::Running
     }
