@@ -208,14 +208,6 @@ impl Watch {
 
     fn note_unwanted(&mut self, state: &State, now: Duration) {
         for task in state.tasks().filter(|task| task.desired > TaskState::Running) {
-            let is_down = |state: &State| {
-                let node = task.node_id.and_then(|id| state.node(id));
-                node.is_some_and(|node| node.status.state == NodeState::Down)
-            };
-            // The node may also go down during the drain, which ends it.
-            if is_down(state) {
-                self.lost.insert(task.id);
-            }
             if self.unwanted.contains_key(&task.id) {
                 continue;
             }
@@ -223,8 +215,13 @@ impl Watch {
             if self.volumes.stops(task, now) {
                 self.stopped_for_data.insert(task.id);
             }
+            let is_down = |state: &State| {
+                let node = task.node_id.and_then(|id| state.node(id));
+                node.is_some_and(|node| node.status.state == NodeState::Down)
+            };
             // Several entries can pass between two looks, so the node may be back already.
-            if self.states.values().next_back().is_some_and(|last| is_down(last)) {
+            if is_down(state) || self.states.values().next_back().is_some_and(|last| is_down(last))
+            {
                 self.lost.insert(task.id);
             }
         }

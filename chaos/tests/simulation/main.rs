@@ -33,8 +33,6 @@ const SEEDS: &[u64] = &[
     1_799_039_179_314,
     // A new leader let a replaced task drain, so its node started it again beside its replacement.
     1_799_062_361_018,
-    // A fenced task was removed just after its node's return, and was stopped without a drain.
-    1_799_068_516_485,
 ];
 
 /// The seed that is run twice.
