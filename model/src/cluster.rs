@@ -329,7 +329,7 @@ pub struct Cluster {
     pub manager_secret: JoinSecret,
     /// Raft ids given out so far; the next manager gets the next one.
     pub last_raft_id: u64,
-    /// The fence timeout before it was shortened.
+    /// The fence timeout before it was last shortened, or the down limit was raised.
     pub former_fence: Option<FormerFence>,
     /// The key that managers seal their own keys with.
     pub unlock_key: Option<UnlockKey>,
@@ -389,7 +389,8 @@ impl FormerManager {
     }
 }
 
-/// A longer fence timeout that nodes still go by if they were cut off before it was shortened.
+/// The fence timeout to assume for nodes that were cut off before the cluster's times changed. It
+/// is the earlier timeout, plus any rise of the down limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerFence {
     pub timeout_ms: u64,
@@ -445,10 +446,14 @@ impl Cluster {
     }
 
     fn remember_fence(&mut self, next: Heartbeats, now: Timestamp, applied_by: Timestamp) {
-        if next.fence_timeout < self.heartbeats().fence_timeout {
+        let current = self.heartbeats();
+        // The wait for a fence leaves out the down limit, which has passed when a node is declared
+        // down. A node that is down already has not had the rise of that limit.
+        let rise = next.down_limit.saturating_sub(current.down_limit);
+        if next.fence_timeout < current.fence_timeout || !rise.is_zero() {
             let timeout = self.longest_fence_timeout(now);
             self.former_fence = Some(FormerFence {
-                timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+                timeout_ms: u64::try_from((timeout + rise).as_millis()).unwrap_or(u64::MAX),
                 until: applied_by.plus(timeout + fence::MARGIN),
             });
         }

@@ -2,6 +2,7 @@
 //! it may stay on its node.
 
 use super::Moment;
+use shoal_model::cluster::FormerFence;
 use shoal_model::command::StoreAction;
 use shoal_model::spec::{Mount, MountKind, OnPartition, Placement};
 use shoal_model::{
@@ -72,16 +73,37 @@ pub fn is_on_down_node(state: &State, task: &Task) -> bool {
     holds_node(task) && node.is_some_and(|node| node.is_down() || is_released(node, task))
 }
 
-/// The longest fence timeout that a node may be going by. A jump of the clock does not end the time
-/// in which a former, longer one still counts.
+/// The longest fence timeout that a node may be going by.
 pub fn longest_fence_timeout(state: &State, now: Moment) -> Duration {
-    let Some(cluster) = state.cluster() else { return fence::TIMEOUT_DEFAULT };
-    let longest_ever = cluster.longest_fence_timeout(Timestamp(i64::MIN));
-    match now.since_jump {
-        // The store keeps a former timeout for at most twice its length and the margin.
-        Some(steady) if steady < longest_ever * 2 + fence::MARGIN => longest_ever,
-        Some(_) | None => cluster.longest_fence_timeout(now.wall),
+    let former = former_fence(state, now, Duration::ZERO);
+    let former = former.map_or(Duration::ZERO, |former| Duration::from_millis(former.timeout_ms));
+    state.heartbeats().fence_timeout.max(former)
+}
+
+/// The time from a node being declared down until its fenced tasks are certain to be dead.
+pub(crate) fn fence_after_down(state: &State, now: Moment) -> Duration {
+    let fence = longest_fence_timeout(state, now) + fence::MARGIN;
+    fence.saturating_sub(state.heartbeats().down_limit)
+}
+
+/// The time from a node being declared down until it has certainly been silent for `limit`.
+pub(crate) fn limit_after_down(state: &State, now: Moment, limit: Duration) -> Duration {
+    match former_fence(state, now, limit) {
+        // The node may have been declared down by a lower down limit than today's.
+        Some(_) => limit,
+        None => limit.saturating_sub(state.heartbeats().down_limit),
     }
+}
+
+/// The fence from before the last change of the cluster's times, until it has been over for
+/// `extra`. A jump of the clock does not end that time.
+fn former_fence(state: &State, now: Moment, extra: Duration) -> Option<FormerFence> {
+    state.cluster()?.former_fence.filter(|former| {
+        // The store keeps a former timeout for at most twice its length and the margin.
+        let kept = Duration::from_millis(former.timeout_ms) * 2 + fence::MARGIN;
+        now.since_jump.is_some_and(|steady| steady < kept.saturating_add(extra))
+            || now.wall < former.until.plus(extra)
+    })
 }
 
 /// Marks a task as orphaned, without waiting for its node's report.

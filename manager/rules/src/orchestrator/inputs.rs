@@ -1,7 +1,7 @@
 //! The inputs of a decision about one service.
 
 use crate::judge::ReleaseVerdict;
-use crate::task::{is_released, longest_fence_timeout};
+use crate::task::{fence_after_down, is_released, limit_after_down, longest_fence_timeout};
 use crate::{IdSource, Moment};
 use shoal_model::spec::OnPartition;
 use shoal_model::{NodeId, NodeState, Service, Task, TaskState, fence};
@@ -91,18 +91,13 @@ impl<'a> DownNodes<'a> {
         now: Moment,
         down_for: &'a BTreeMap<NodeId, Duration>,
     ) -> Self {
-        let down_limit = state.heartbeats().down_limit;
-        let fence_timeout = longest_fence_timeout(state, now);
-        let own_limit = service.spec.down_limit_ms.map_or(down_limit, Duration::from_millis);
-        let fence = fence_timeout + fence::MARGIN;
+        let own_limit = Duration::from_millis(service.spec.down_limit_ms.unwrap_or(0));
         Self {
             state,
             down_for,
-            grace: own_limit.saturating_sub(down_limit),
-            // The node was last heard at least the down limit before it was declared down. The
-            // slowdown may have risen since, so it does not count.
-            fence: fence.saturating_sub(down_limit / state.slowdown()),
-            goodbye_fence: fence,
+            grace: limit_after_down(state, now, own_limit),
+            fence: fence_after_down(state, now),
+            goodbye_fence: longest_fence_timeout(state, now) + fence::MARGIN,
         }
     }
 

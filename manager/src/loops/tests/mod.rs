@@ -10,6 +10,7 @@ mod convergence;
 mod cron;
 mod cures;
 mod deadlines;
+mod fencing;
 mod full_disks;
 mod jobs;
 mod lifecycle;

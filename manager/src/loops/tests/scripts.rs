@@ -88,6 +88,7 @@ pub(super) fn step(world: &mut World, line: &str) {
             world.wait(Duration::from_millis((seconds.parse::<f64>().unwrap() * 1e3) as u64));
         }
         ["fence", seconds] => world.set_fence_timeout(seconds.parse().unwrap()),
+        ["down-limit", seconds] => world.set_down_limit(seconds.parse().unwrap()),
         ["history", tasks] => world.set_history(tasks.parse().unwrap()),
         ["leader"] => world.restart_loops(),
         ["=", ..] => assert_eq!(world.show(), line[1..].trim(), "{line}"),

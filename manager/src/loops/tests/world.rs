@@ -400,6 +400,14 @@ impl World {
         self.apply(vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))]);
     }
 
+    /// Changes the silence after which a node is declared down.
+    pub(super) fn set_down_limit(&mut self, seconds: u64) {
+        let mut cluster = Cluster::clone(self.state.cluster().unwrap());
+        let spec = ClusterSpec { down_limit_ms: seconds * 1_000, ..cluster.spec.clone() };
+        cluster.set_spec(spec, self.wall());
+        self.apply(vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))]);
+    }
+
     pub(super) fn set_history(&mut self, tasks: u64) {
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
         cluster.spec.task_history_max = tasks;
