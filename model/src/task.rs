@@ -10,6 +10,7 @@ use crate::spec::{NodeNetwork, OnPartition, PortConfig, PublishMode};
 use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// States of a task in the order in which they are passed. The observed state never goes back.
 ///
@@ -414,7 +415,8 @@ pub struct Task {
     /// How long an update watches the task once it serves. Until that is over, its first bad end is
     /// a failure of the update: there is no local repair.
     pub monitor_ns: Option<u64>,
-    /// The task does not start before this time. The restart policy's delay sets it.
+    /// The task does not start before this time. The restart policy's delay sets it. An orphaned
+    /// task has [another use](Self::unexpired_fence) for it.
     pub not_before: Option<Timestamp>,
     /// Whether the task's service is a job. If so, [`Self::spec_version`] identifies the run.
     pub of_job: bool,
@@ -506,6 +508,14 @@ impl Task {
             let shortage = Shortage::by_limit(self.spec.resources.limits.memory_bytes);
             Some(MemoryKill { at: exit.at, shortage })
         })
+    }
+
+    /// Set while the task may still run, although it was orphaned by the removal of its node. It is
+    /// the time until the node's fence has expired, counted from when the leader has seen the node
+    /// down or removed. The leader clears it after that time.
+    pub fn unexpired_fence(&self) -> Option<Duration> {
+        let until = self.not_before.filter(|_| self.status.state == TaskState::Orphaned)?;
+        Some(until.since(self.status.at)).filter(|wait| !wait.is_zero())
     }
 
     /// Whether the task is assigned to a node and not yet known to have ended.

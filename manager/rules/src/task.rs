@@ -108,15 +108,20 @@ fn former_fence(state: &State, now: Moment, extra: Duration) -> Option<FormerFen
 
 /// Marks a task as orphaned, without waiting for its node's report.
 pub fn orphan(task: &Task, now: Timestamp, reason: &str) -> [StoreAction; 2] {
-    let status = TaskStatus {
+    let status = Box::new(orphaned_status(task, now, reason));
+    [
+        StoreAction::SetTaskStatus { task_id: task.id, status },
+        StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown },
+    ]
+}
+
+/// The status of a task whose outcome will never be known.
+pub fn orphaned_status(task: &Task, now: Timestamp, reason: &str) -> TaskStatus {
+    TaskStatus {
         state: TaskState::Orphaned,
         at: now,
         message: reason.to_owned(),
         ready: false,
         ..task.status.clone()
-    };
-    [
-        StoreAction::SetTaskStatus { task_id: task.id, status: Box::new(status) },
-        StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown },
-    ]
+    }
 }

@@ -9,9 +9,7 @@ use shoal_model::control::request::{ChooseMachine, GetNode, ListNodes, RemoveNod
 use shoal_model::control::{LeaveRequest, NodeView};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{Availability, Node, NodeId, NodeRole, NodeState, NodeStatus};
-use shoal_rules::requests::node::{
-    check_removal, check_remover, orphan_tasks, revoke_tokens, update,
-};
+use shoal_rules::requests::node::{check_removal, check_remover, orphan_tasks, removal, update};
 use shoal_rules::{Failure, clones, quorum};
 use shoal_store::State;
 use shoal_store::consensus::Member;
@@ -93,18 +91,17 @@ impl Handler for RemoveNode {
         if up {
             context.empty(id, end).await?;
         }
-        let state = context.store.view();
-        let mut actions = orphan_tasks(&state, id, context.clock.now(), "the node was removed");
-        // The last entry holds the removal: tasks that were bound meanwhile refuse it, and the user
-        // asks again.
-        let key = ObjectKey::Node(id);
-        let removal = StoreAction::Remove { key, version: None };
-        let surplus = actions.len().saturating_sub(ACTIONS_PER_COMMAND_MAX - 2);
-        let last = actions.split_off(surplus);
-        context.propose_chunks(actions).await?;
-        let tokens = revoke_tokens(&*context.ids, &context.store.view(), id);
-        context.propose(last.into_iter().chain(tokens).chain([removal]).collect()).await?;
-        Ok(())
+        let decide = |state: &State| {
+            let node = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
+            Ok((removal(state, node, context.clock.now(), &*context.ids), ()))
+        };
+        // The tasks that don't fit into the entry of the removal are orphaned before it.
+        let (mut surplus, ()) = decide(&context.store.view())?;
+        if surplus.len() > ACTIONS_PER_COMMAND_MAX {
+            surplus.truncate(surplus.len() - ACTIONS_PER_COMMAND_MAX / 2);
+            context.propose_chunks(surplus).await?;
+        }
+        context.propose_decided(&context.store.view(), decide).await
     }
 }
 

@@ -26,7 +26,7 @@ impl Handler for DeclareNodeOff {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let context = call.context;
         await_node_silence(context, self.0).await;
-        let decide = |state: &State| Ok((declaration(state, self.0)?, ()));
+        let decide = |state: &State| Ok((declaration(state, self.0, context.clock.now())?, ()));
         context.propose_decided(&context.store.view(), decide).await
     }
 }

@@ -2,15 +2,17 @@
 //! whose last task is gone.
 //!
 //! A record is deleted only when nothing of it can still run: its node has reported the end, or has
-//! left the cluster, or has been silent for [`ORPHAN_AFTER`].
+//! left the cluster, or has been silent for [`ORPHAN_AFTER`]. The fenced tasks of a removed node
+//! may run until its fence has expired, and this loop records when that has happened.
 
+use super::silence::Silence;
 use crate::runner::Reconciler;
-use shoal_model::command::{ObjectKey, StoreAction};
+use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::VolumePolicy;
-use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Volume};
+use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Volume};
 use shoal_rules::orchestrator::{ATTEMPTS_PER_PLACE, ended_badly};
-use shoal_rules::task::is_on_down_node;
+use shoal_rules::task::{is_on_down_node, orphaned_status};
 use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State, holds_node};
@@ -41,6 +43,7 @@ pub struct Reaper {
     /// Whether the next pass looks at all services, and at the nodes of all tasks and volumes,
     /// including nodes that are no longer known.
     everything: bool,
+    silence: Silence,
 }
 
 /// Cleans up one service: its removal, and the history of its slots.
@@ -53,8 +56,9 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
         let unwanted = service.pending_delete || task.desired == TaskState::Remove;
         // An unwanted task that never got a node has no history worth keeping.
         let never_ran = task.status.state < TaskState::Assigned;
-        let ended = task.desired > TaskState::Running && !holds_node(task);
-        if (unwanted || (ended && never_ran)) && !holds_node(task) {
+        let may_run = holds_node(task) || task.unexpired_fence().is_some();
+        let ended = task.desired > TaskState::Running && !may_run;
+        if (unwanted || (ended && never_ran)) && !may_run {
             actions.push(remove(task));
             continue;
         }
@@ -118,13 +122,11 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Moment) -> Pass {
         .filter(|task| may_be_given_up(task) || state.node(node_id).is_none())
         .map(|task| StoreAction::SetTaskStatus {
             task_id: task.id,
-            status: Box::new(TaskStatus {
-                state: TaskState::Orphaned,
-                at: now.wall,
-                message: "its node is gone, so its final state is unknown".to_owned(),
-                ready: false,
-                ..task.status.clone()
-            }),
+            status: Box::new(orphaned_status(
+                task,
+                now.wall,
+                "its node is gone, so its final state is unknown",
+            )),
         })
         .collect();
     if state.node(node_id).is_none() {
@@ -166,6 +168,26 @@ fn history_max(state: &State, service: &Service) -> usize {
     usize::try_from(kept).unwrap_or(usize::MAX)
 }
 
+impl Reaper {
+    /// Records the expiry of a removed node's fence in its tasks, so that they can be replaced.
+    fn expire_fences(&mut self, state: &State, node_id: NodeId, now: Moment, pass: &mut Pass) {
+        let fenced =
+            || state.tasks_by_node(node_id).filter_map(|it| Some((it, it.unexpired_fence()?)));
+        if !state.node(node_id).is_some_and(|node| node.is_down()) && fenced().next().is_none() {
+            return self.silence.forget(node_id);
+        }
+        let silent_for = self.silence.of(node_id, now.elapsed);
+        for (task, fence) in fenced() {
+            if silent_for < fence {
+                pass.wake_after(fence - silent_for);
+            } else {
+                let task = Task { not_before: None, ..Task::clone(task) };
+                pass.actions.push(StoreAction::Update(Object::Task(Box::new(task))));
+            }
+        }
+    }
+}
+
 impl Reconciler for Reaper {
     const NAME: &'static str = "reaper";
 
@@ -182,11 +204,14 @@ impl Reconciler for Reaper {
             }
             Some(Entity::Task(task)) => {
                 self.services.insert(task.service_id);
-                let is_down = |id: &NodeId| state.node(*id).is_some_and(|node| node.is_down());
-                self.nodes.extend(task.node_id.filter(is_down));
+                let is_away = |id: &NodeId| state.node(*id).is_none_or(|node| node.is_down());
+                self.nodes.extend(task.node_id.filter(is_away));
             }
             Some(Entity::Node(node)) => {
                 self.nodes.insert(node.id);
+                if !node.is_down() {
+                    self.silence.forget(node.id);
+                }
             }
             Some(Entity::Cluster(_)) => self.everything = true,
             _ => {}
@@ -206,7 +231,8 @@ impl Reconciler for Reaper {
             }
         }
         for id in std::mem::take(&mut self.nodes) {
-            let node = plan_node(state, id, now);
+            let mut node = plan_node(state, id, now);
+            self.expire_fences(state, id, now, &mut node);
             pass.actions.extend(node.actions);
             if let Some(wait) = node.wake_after {
                 // The node must be looked at again then, though nothing will have changed.

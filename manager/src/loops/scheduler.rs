@@ -388,7 +388,8 @@ fn task_matters(before: Option<&Task>, after: Option<&Task>) -> bool {
             && after.is_none_or(|after| !holds_node(after) || (wanted(before) && !wanted(after)))
     });
     let new = after.is_some_and(waits) && !before.is_some_and(waits);
-    freed || new
+    let is_fenced = |task: Option<&Task>| task.and_then(Task::unexpired_fence).is_some();
+    freed || new || (is_fenced(before) && !is_fenced(after))
 }
 
 /// Whether the change lifts a rule from a waiting task, or gives it a task to be near.

@@ -19,4 +19,14 @@ impl Silence {
         }
         self.0.iter().map(|(id, since)| (*id, now.saturating_sub(*since))).collect()
     }
+
+    /// Like [`Self::watch`] for one node, whose silence also goes on after its removal.
+    pub(super) fn of(&mut self, node_id: NodeId, now: Duration) -> Duration {
+        now.saturating_sub(*self.0.entry(node_id).or_insert(now))
+    }
+
+    /// Ends the count that [`Self::of`] has begun.
+    pub(super) fn forget(&mut self, node_id: NodeId) {
+        self.0.remove(&node_id);
+    }
 }

@@ -19,8 +19,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-/// The volumes that the tasks of removed or stopped services may still have open. Without a wait
-/// for them, a database that is removed and created again would run twice on the same files.
+/// The volumes that the tasks of removed or stopped services, or of removed nodes, may still have
+/// open. Without a wait for them, a database that is removed and created again would run twice on
+/// the same files.
 pub(super) struct RemovedWriters<'a> {
     /// A task that may still have the data open, by the volume's name or by the host path.
     open: BTreeMap<&'a Path, &'a Task>,
@@ -58,6 +59,14 @@ impl<'a> RemovedWriters<'a> {
                 }
             }
         }
+        let stranded =
+            state.volumes().filter(|it| it.is_shared() && state.node(it.node_id).is_none());
+        for volume in stranded {
+            let mut tasks = state.tasks_by_node(volume.node_id);
+            let writer =
+                tasks.find(|it| it.unexpired_fence().is_some() && it.spec.writes(&volume.name));
+            found.open.extend(writer.map(|task| (Path::new(&volume.name), &**task)));
+        }
         found
     }
 
@@ -82,7 +91,12 @@ impl<'a> RemovedWriters<'a> {
         let is_removed = state.service(user.service_id).is_none_or(|it| it.pending_delete);
         let how = if is_removed { "removed" } else { "stopped" };
         let kind = if name.starts_with('/') { "the path" } else { "volume" };
-        let reason = format!("the {how} service `{service}` is still using {kind} `{name}`");
+        let reason = match user.unexpired_fence() {
+            Some(_) => {
+                format!("`{}` may still be using {kind} `{name}` on a removed node", user.name())
+            }
+            None => format!("the {how} service `{service}` is still using {kind} `{name}`"),
+        };
         Some(refusal(reason, "wait until its tasks have stopped".to_owned()))
     }
 }

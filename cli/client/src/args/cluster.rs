@@ -66,8 +66,8 @@ pub(crate) enum NodeCommand {
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Confirm that silent nodes are switched off, so that after a recovery no volume waits for
-    /// them
+    /// Confirm that unreachable nodes are switched off, so that their fenced tasks are replaced at
+    /// once, and after a recovery no volume waits for them
     DeclareOff {
         /// Names or IDs
         #[arg(required = true, value_name = "NODE")]

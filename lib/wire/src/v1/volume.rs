@@ -52,7 +52,7 @@ pub const SET_ASIDE: Endpoint<Vec<SetAsideData>> = Endpoint::new(
 pub const DECLARE_OFF: Endpoint = Endpoint::new(
     Method::Post,
     "/nodes/{name}/declare-off",
-    "Says that a silent node is switched off, so that after a recovery no volume waits for its stamps.",
+    "Says that an unreachable node is switched off, so that its fenced tasks are replaced at once, and after a recovery no volume waits for its stamps.",
 );
 pub const ACKNOWLEDGE: Endpoint = Endpoint::new(
     Method::Post,

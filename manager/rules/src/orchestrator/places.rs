@@ -287,7 +287,7 @@ impl<'a> PlaceTasks<'a> {
 
     /// Whether an unwanted task may still be running, so that a new one would be a duplicate.
     fn is_blocked(&self, inputs: &Inputs<'_>, pass: &mut Pass) -> bool {
-        let mut blocked = false;
+        let mut blocked = self.tasks.iter().any(|task| task.unexpired_fence().is_some());
         for task in self.tasks.iter().filter(|task| holds_node(task)) {
             match inputs.down_nodes.of(task) {
                 NodePresence::Lost => {}

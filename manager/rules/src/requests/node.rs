@@ -1,12 +1,17 @@
 //! Changing and removing nodes.
 
-use crate::task::orphan;
+use crate::task::{fence_after_down, longest_fence_timeout, orphan, orphaned_status};
 use crate::{Failure, IdSource, quorum, validate};
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::UpdateNode;
-use shoal_model::{Cluster, Node, NodeId, NodeRole, NodeState, Timestamp, Version};
-use shoal_store::State;
+use shoal_model::session::HELD_LEASE;
+use shoal_model::spec::OnPartition;
+use shoal_model::{
+    Cluster, Node, NodeId, NodeRole, NodeState, Task, TaskState, Timestamp, Version, fence,
+};
 use shoal_store::consensus::Member;
+use shoal_store::{State, holds_node};
+use std::time::Duration;
 
 /// Gives a node a new spec. `is_current` says whether the caller has read the spec of a version.
 pub fn update(
@@ -75,6 +80,45 @@ pub fn check_removal(node: &Node, force: bool) -> Result<bool, Failure> {
     Ok(up)
 }
 
+/// Removes a node, and orphans its tasks. The removal itself is the last action, and the one before
+/// it may replace the join tokens.
+///
+/// A removal does not prove that the machine is off. So each fenced task gets an
+/// [unexpired fence](Task::unexpired_fence), for which its replacement waits.
+pub fn removal(state: &State, node: &Node, now: Timestamp, ids: &dyn IdSource) -> Vec<StoreAction> {
+    const REASON: &str = "the node was removed";
+    let mut actions = Vec::new();
+    for task in state.tasks_by_node(node.id).filter(|task| !task.status.state.is_terminal()) {
+        if task.on_partition != OnPartition::Stop || !holds_node(task) {
+            actions.extend(orphan(task, now, REASON));
+            continue;
+        }
+        let task = Task {
+            desired: task.desired.max(TaskState::Shutdown),
+            status: orphaned_status(task, now, REASON),
+            not_before: Some(now.plus(fence_of(state, node, now))),
+            ..Task::clone(task)
+        };
+        actions.push(StoreAction::Update(Object::Task(Box::new(task))));
+    }
+    actions.extend(revoke_tokens(ids, state, node.id));
+    actions.push(StoreAction::Remove {
+        key: ObjectKey::Node(node.id),
+        version: Some(node.meta.version),
+    });
+    actions
+}
+
+/// For how long the node's fenced tasks may run after it was declared down, or else after its
+/// removal.
+fn fence_of(state: &State, node: &Node, now: Timestamp) -> Duration {
+    if node.status.state == NodeState::Down {
+        return fence_after_down(state, now.into());
+    }
+    let held = node.hold_until.map_or(Duration::ZERO, |_| HELD_LEASE);
+    longest_fence_timeout(state, now.into()).max(held) + fence::MARGIN
+}
+
 /// Keeps [`Cluster::former_managers`] in step with a node that is given `role`.
 fn note_role(
     ids: &dyn IdSource,
@@ -100,7 +144,7 @@ fn note_role(
 
 /// Replaces the join tokens if the removed node was a manager.
 /// A former manager knows the join tokens, and could come back with them as a new node.
-pub fn revoke_tokens(ids: &dyn IdSource, state: &State, removed: NodeId) -> Option<StoreAction> {
+fn revoke_tokens(ids: &dyn IdSource, state: &State, removed: NodeId) -> Option<StoreAction> {
     let mut cluster = Cluster::clone(state.cluster()?);
     cluster.former_managers.iter().find(|former| former.node_id == removed)?;
     cluster.worker_secret.secret = ids.secret();

@@ -3,16 +3,18 @@
 
 use super::volume::local_volume;
 use super::volume_data::{ReplaceError, begin, check_holder, check_stamps, has_begun};
+use crate::task::orphan;
 use crate::volumes::changes::operation;
 use crate::volumes::placement::{UnfitNode, check_storage, mates};
 use crate::volumes::{group, stamps};
 use crate::{Failure, IdSource, validate};
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, StoreAction};
 use shoal_model::control::request::{AdoptVolume, ReplaceVolumeData};
+use shoal_model::spec::OnPartition;
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::{DataSource, Operation};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume};
-use shoal_store::State;
+use shoal_store::{State, holds_node};
 use std::collections::BTreeSet;
 
 /// The longest path that Linux takes.
@@ -209,10 +211,12 @@ fn set_aside_with(
     others.find(|former| former.replaced_at == Some(at))?.aside_as.clone()
 }
 
-/// Takes the word of the user that a node is off.
+/// Takes the word of the user that a node is off: no volume waits for its report, and its fenced
+/// tasks are replaced without the wait for their fence.
+///
 /// As with `--node-is-off`, silence is enough. After a recovery, a silent node takes half a minute
 /// to count as down.
-pub fn declaration(state: &State, id: NodeId) -> Result<Vec<StoreAction>, Failure> {
+pub fn declaration(state: &State, id: NodeId, now: Timestamp) -> Result<Vec<StoreAction>, Failure> {
     let mut node = Node::clone(state.node(id).ok_or_else(|| Failure::not_found("node", id))?);
     if state.ready_node(id).is_some() {
         return Err(Failure::precondition(format!(
@@ -221,5 +225,11 @@ pub fn declaration(state: &State, id: NodeId) -> Result<Vec<StoreAction>, Failur
         )));
     }
     let was_awaited = std::mem::take(&mut node.data.owes_report);
-    Ok(Vec::from_iter(was_awaited.then(|| StoreAction::Update(Object::Node(Box::new(node))))))
+    let report = was_awaited.then(|| StoreAction::Update(Object::Node(Box::new(node))));
+    let fenced = state
+        .tasks_by_node(id)
+        .filter(|task| holds_node(task) && task.on_partition == OnPartition::Stop)
+        .flat_map(|task| orphan(task, now, "its node was declared off"));
+    // Tasks that don't fit into the entry wait for their fence.
+    Ok(report.into_iter().chain(fenced).take(ACTIONS_PER_COMMAND_MAX).collect())
 }

@@ -17,12 +17,13 @@ use std::time::Duration;
 
 /// Runs a script.
 ///
-/// `node NAME [key=value]`,
+/// `node NAME [key=value]`, `remove NODE`, `off NODE` (it is declared off),
 /// `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|shutdown|boot|forget|full|roomy NODE`,
 /// `label NODE KEY VALUE`, `service NAME REPLICAS|global [options]`, `scale NAME N`,
 /// `update NAME [options]`, `delete NAME`, `sick NAME STATE`, `well NAME`,
-/// `fail|reject|complete NAME.SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`, `leader`
-/// (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
+/// `fail|reject|complete NAME.SLOT`, `wait SECONDS`, `fence SECONDS`, `down-limit SECONDS`,
+/// `history TASKS`, `leader` (loops start over), `mesh NODE` (it has a WireGuard key),
+/// `network NAME SUBNET`,
 /// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node
 /// has applied), `leases NETWORK LEASES`, `addresses NETWORK N`, `= TASKS`,
 /// `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update),
@@ -55,6 +56,8 @@ pub(super) fn step(world: &mut World, line: &str) {
             node.description.as_mut().unwrap().is_shutting_down = *word == "shutdown";
         }),
         ["forget", name] => world.forget_node(name),
+        ["remove", name] => world.remove_node(name),
+        ["off", name] => world.declare_off(name),
         ["stuck", name] => drop(world.stuck.insert(world.node(name))),
         ["unstuck", name] => drop(world.stuck.remove(&world.node(name))),
         ["label", name, key, value] => world.change_node(name, |node| {

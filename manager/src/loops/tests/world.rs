@@ -26,7 +26,8 @@ use shoal_model::{
     ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, Version, testing,
 };
 use shoal_rules::allocator::Addresses;
-use shoal_rules::{CLOCK_STEP_MAX, IdSource, Moment, allocator};
+use shoal_rules::requests::volume_adoption::declaration;
+use shoal_rules::{CLOCK_STEP_MAX, IdSource, Moment, allocator, requests};
 use shoal_store::{State, check_invariants, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -173,6 +174,7 @@ impl World {
         self.allocator = new_allocator(&self.confirmed);
         self.volumes = VolumeLoop::default();
         self.previews = PreviewLoop::default();
+        self.reaper = Reaper::default();
         self.clock = ClockWatch::new(CLOCK_STEP_MAX);
         self.led_since = self.now;
         self.ask_for_full_passes();
@@ -617,6 +619,18 @@ impl World {
         let remove = StoreAction::Remove { key: ObjectKey::Node(node_id), version: None };
         self.containers.retain(|_, on| *on != node_id);
         self.apply(orphaned.into_iter().chain([remove]).collect());
+    }
+
+    /// `node rm`. Unlike after [`Self::forget_node`], the host's containers may run on.
+    pub(super) fn remove_node(&mut self, name: &str) {
+        let node = self.state.node(self.node(name)).unwrap();
+        let actions = requests::node::removal(&self.state, node, self.wall(), &self.ids);
+        self.apply(actions);
+    }
+
+    pub(super) fn declare_off(&mut self, name: &str) {
+        let actions = declaration(&self.state, self.node(name), self.wall());
+        self.apply(actions.unwrap());
     }
 
     fn name(&self, task: &Task) -> String {
