@@ -2,6 +2,7 @@
 
 use crate::harness::{TestCluster, eventually, with_cluster, within};
 use nix::sys::signal::Signal;
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -9,6 +10,8 @@ const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 /// Longest time until lost tasks run elsewhere. The failure table says 4 s, and the rest is a
 /// margin for a machine that is busy with tests.
 const REPLACED_MAX: Duration = Duration::from_secs(15);
+/// Longest time until a fenced task runs elsewhere, also with a fence timeout of 20 s.
+const FENCED_REPLACED_MAX: Duration = Duration::from_secs(60);
 
 async fn replaced(test: &TestCluster, on: &str, count: usize, lost: &[&str]) {
     within(REPLACED_MAX, "the lost tasks run elsewhere", async || {
@@ -138,6 +141,47 @@ fn a_slot_never_runs_twice(end_daemon: Option<Signal>) {
         })
         .await;
         assert_eq!(sleepers(test, "worker1"), 0);
+    });
+}
+
+/// Starts one fenced replica. Returns its worker, and the other worker.
+async fn fenced_replica(test: &TestCluster) -> (&'static str, &'static str) {
+    // As process 1 the program ignores its stop signal, so it runs until the kill.
+    let line = "svc create --name db --on-partition stop \
+                --constraint node.role==worker busybox sleep 100000";
+    test.shoal("manager1", line).await;
+    match (sleepers(test, "worker1"), sleepers(test, "worker2")) {
+        (1, 0) => ("worker1", "worker2"),
+        (0, 1) => ("worker2", "worker1"),
+        counts => panic!("one replica should run: {counts:?}"),
+    }
+}
+
+/// Cuts off the worker of a fenced replica, and calls `once` with it when it is down. Then calls
+/// `repeatedly` until the replacement runs, which must be after the old task has ended.
+fn a_replacement_waits_for_the_fence(
+    once: impl AsyncFnOnce(&TestCluster, &str),
+    mut repeatedly: impl AsyncFnMut(&TestCluster),
+) {
+    with_cluster(1, 2, async |test| {
+        let (home, other) = fenced_replica(test).await;
+        test.cluster().switch.set_cable(home, false).await.unwrap();
+        test.wait_status(home, "Down").await;
+        once(test, home).await;
+        assert_eq!(
+            sleepers(test, home),
+            1,
+            "the command has returned only after the fence timeout"
+        );
+        within(FENCED_REPLACED_MAX, "the replacement runs", async || {
+            if sleepers(test, other) > 0 {
+                return Ok(());
+            }
+            repeatedly(test).await;
+            Err(format!("nothing runs on {other}"))
+        })
+        .await;
+        assert_eq!(sleepers(test, home), 0, "the slot runs twice, on {home} and on {other}");
     });
 }
 
@@ -318,5 +362,45 @@ mod ci {
     #[test]
     fn root_slot_with_on_partition_stop_never_runs_twice_with_a_dead_daemon() {
         a_slot_never_runs_twice(Some(Signal::SIGKILL));
+    }
+
+    #[test]
+    fn root_fenced_slot_never_runs_twice_when_its_cut_off_node_is_removed() {
+        let remove = async |test: &TestCluster, home: &str| {
+            test.shoal("manager1", &format!("node rm {home}")).await;
+            let nodes = test.shoal("manager1", "node ls --format {{.Hostname}}").await;
+            assert!(nodes.contains("manager1") && !nodes.contains(home), "{nodes}");
+        };
+        a_replacement_waits_for_the_fence(remove, async |_| {});
+    }
+
+    #[test]
+    fn root_fenced_slot_never_runs_twice_when_the_heartbeat_period_is_raised() {
+        let slow_down = async |test: &TestCluster, _: &str| {
+            test.shoal("manager1", "swarm update --dispatcher-heartbeat 5s").await;
+        };
+        // Each change makes the leader decide again how long the replacement has to wait.
+        let mut changes = 0;
+        a_replacement_waits_for_the_fence(slow_down, async |test| {
+            changes += 1;
+            test.shoal("manager1", &format!("svc update -d --label-add change={changes} db")).await;
+        });
+    }
+
+    #[test]
+    fn root_fenced_slot_of_a_removed_node_that_was_declared_off_does_not_wait_for_the_fence() {
+        with_cluster(1, 2, async |test| {
+            test.set_labels(json!({ "shoal.fence-timeout": "1h" })).await;
+            let (home, other) = fenced_replica(test).await;
+            test.cluster_mut().host_mut(home).unwrap().kill().await.unwrap();
+            test.wait_status(home, "Down").await;
+            test.shoal("manager1", &format!("node declare-off {home}")).await;
+            test.shoal("manager1", &format!("node rm {home}")).await;
+            eventually("the replacement runs", async || match sleepers(test, other) {
+                1 => Ok(()),
+                count => Err(format!("{count} tasks on {other}")),
+            })
+            .await;
+        });
     }
 }
