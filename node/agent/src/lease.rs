@@ -6,7 +6,8 @@
 //! dead or frozen.
 
 use crate::runtime::TaskRuntime;
-use shoal_model::{ContainerId, fence};
+use shoal_model::spec::OnPartition;
+use shoal_model::{ContainerId, Task, fence};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub struct Grant {
 
 impl Grant {
     /// What the answer to a heartbeat grants that was sent at `asked_at_ns`.
-    pub(crate) fn new(asked_at_ns: u64, fence_timeout: Duration) -> Self {
+    pub fn new(asked_at_ns: u64, fence_timeout: Duration) -> Self {
         let after = |time: Duration| {
             asked_at_ns.saturating_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
         };
@@ -35,6 +36,21 @@ impl Grant {
             expires_at_ns: after(fence::signal_after(fence_timeout)),
             kill_at_ns: after(fence_timeout),
         }
+    }
+
+    /// Whether this grant replaces `held`. Answers may overtake each other, and a deadline never
+    /// moves back.
+    pub fn replaces(self, held: Option<Self>) -> bool {
+        held.is_none_or(|held| self.kill_at_ns > held.kill_at_ns)
+    }
+
+    /// Whether a container of the task may start at `now_ns`: it is not fenced, or `held` is alive.
+    pub fn lets_run(held: Option<Self>, task: &Task, now_ns: u64) -> bool {
+        task.on_partition != OnPartition::Stop || held.is_some_and(|grant| grant.is_alive(now_ns))
+    }
+
+    const fn is_alive(self, now_ns: u64) -> bool {
+        now_ns < self.expires_at_ns
     }
 }
 
@@ -52,9 +68,8 @@ impl Lease {
     /// Renews the lease, because a heartbeat that was sent at `asked_at_ns` has been answered.
     pub fn renew(&self, asked_at_ns: u64, fence_timeout: Duration) {
         let grant = Grant::new(asked_at_ns, fence_timeout);
-        // Answers may overtake each other; a deadline never moves back.
         self.0.send_if_modified(|held| {
-            let later = held.is_none_or(|held| grant.kill_at_ns > held.kill_at_ns);
+            let later = grant.replaces(*held);
             if later {
                 *held = Some(grant);
             }
@@ -74,7 +89,7 @@ impl Lease {
 
     /// Whether the lease is valid at `now_ns`.
     pub fn is_alive(&self, now_ns: u64) -> bool {
-        self.grant().is_some_and(|grant| now_ns < grant.expires_at_ns)
+        self.grant().is_some_and(|grant| grant.is_alive(now_ns))
     }
 
     /// Follows renewals.

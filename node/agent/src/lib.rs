@@ -11,9 +11,9 @@
 //! * `session` is the stream to the leader. [`lease`] computes until when tasks with
 //!   `--on-partition stop` may run.
 //! * `tasks` holds all tasks and their reports, and [`disk`] the state that survives a restart.
-//! * `task` is the loop of one task. It asks [`step`] for the next action and [`repair`] what an
-//!   exit means, both of which are pure. It carries the action out through
-//!   [`runtime::TaskRuntime`].
+//! * `task` is the loop of one task. It carries out actions through [`runtime::TaskRuntime`], and
+//!   passes their results to [`local_task`], which has the task's state. That asks [`step`] for the
+//!   next action and [`repair`] what an exit means. These three are pure.
 //! * `probes` decides when a container is probed and what the results mean, and `checks` runs one
 //!   probe. See docs/reference/probes.md. If a replacement task has no probe, `listening` waits
 //!   until it opens a port. `route_ports` keeps a task out of rotation until the ports of its
@@ -57,6 +57,7 @@ pub mod images;
 pub mod lease;
 mod listening;
 mod local_networks;
+pub mod local_task;
 mod managers;
 mod nested_volumes;
 mod netfeed;
@@ -86,5 +87,7 @@ pub use engine::EngineRuntime;
 pub use lease::Grant;
 pub use listening::is_deaf;
 pub use network::{AgentNetwork, NetworkSink, SinkError};
+pub use probes::{Conclusion, Probing};
+pub use runs::first_status;
 pub use runtime::{RuntimeError, TaskRuntime};
 pub use saved_network::SavedNetwork;

@@ -25,15 +25,15 @@ const AWAITED_LISTEN_MAX: Duration = Duration::from_secs(60);
 
 /// The probes' results so far.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Conclusion {
+pub struct Conclusion {
     /// Why the readiness probe keeps the task out of rotation. Empty before its first result.
-    pub(crate) unready: Option<String>,
+    pub unready: Option<String>,
     /// Why the liveness probe has declared the container dead.
-    pub(crate) dead: Option<String>,
+    pub dead: Option<String>,
     /// Why the ports of its routes keep the task out of rotation. Empty before the first attempt.
-    pub(crate) closed_port: Option<String>,
+    pub closed_port: Option<String>,
     /// The task is awaited, and still has time to begin listening.
-    pub(crate) is_opening: bool,
+    pub is_opening: bool,
 }
 
 impl Conclusion {
@@ -55,6 +55,29 @@ impl Conclusion {
     }
 }
 
+/// How the probes of a running container begin.
+#[derive(Debug, Clone)]
+pub struct Probing {
+    /// The conclusion before any result.
+    pub first: Conclusion,
+    /// An earlier daemon has left the container in rotation. It stays there until it fails.
+    was_ready: bool,
+    /// An update watches the task.
+    pub(crate) is_monitored: bool,
+}
+
+impl Probing {
+    pub(crate) fn new(task: &Task, running: &Running, was_ready: bool, is_monitored: bool) -> Self {
+        let unready = (task.spec.readiness.is_some() && !was_ready).then(String::new);
+        let closed_port = (!was_ready && !task.route_ports.is_empty()).then(String::new);
+        let is_unchecked =
+            running.health == Health::Unchecked && unready.is_none() && closed_port.is_none();
+        let is_opening = task.terms.is_awaited && is_monitored && is_unchecked && !was_ready;
+        let first = Conclusion { unready, dead: None, closed_port, is_opening };
+        Self { first, was_ready, is_monitored }
+    }
+}
+
 /// The probes of one container. They end when this is dropped.
 pub(crate) struct Probes {
     conclusion: watch::Receiver<Conclusion>,
@@ -62,25 +85,16 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    /// `was_ready`: an earlier daemon has left the container in rotation. It stays there until it
-    /// fails. `is_monitored`: an update watches the task.
     pub(crate) fn start(
         runtime: &Arc<dyn TaskRuntime>,
         task: &Task,
         (id, running): (ContainerId, &Running),
-        was_ready: bool,
-        is_monitored: bool,
+        Probing { first, was_ready, .. }: Probing,
         ports: RoutePorts,
     ) -> Self {
         let spec = &task.spec;
-        let unready = (spec.readiness.is_some() && !was_ready).then(String::new);
-        let awaits_ports = !was_ready && !(ports.current)().is_empty();
-        let closed_port = awaits_ports.then(String::new);
-        let is_unchecked =
-            running.health == Health::Unchecked && unready.is_none() && !awaits_ports;
-        let is_opening = task.terms.is_awaited && is_monitored && is_unchecked && !was_ready;
-        let (sender, conclusion) =
-            watch::channel(Conclusion { unready, dead: None, closed_port, is_opening });
+        let (awaits_ports, is_opening) = (first.closed_port.is_some(), first.is_opening);
+        let (sender, conclusion) = watch::channel(first);
         let loops = spec.probes().filter_map(|(kind, probe)| {
             // The managers have rejected any check that does not parse.
             let mut prober = Prober::new(Check::parse(&probe.check)?, task.probe_host.as_ref());

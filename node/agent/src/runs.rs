@@ -4,7 +4,6 @@ use crate::repair::End;
 use crate::runtime::Exit;
 use shoal_model::task::ExitCause;
 use shoal_model::{Task, TaskStatus, Timestamp};
-use tokio::time::Instant;
 
 pub(crate) fn cause(exit: &Exit, end: &End) -> ExitCause {
     if end.excused {
@@ -32,15 +31,8 @@ pub(crate) fn describe(exit: &Exit) -> String {
     }
 }
 
-/// When a task that an earlier daemon followed entered rotation. Both daemons use the same wall
-/// clock.
-pub(crate) fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instant> {
-    let now_here = Instant::now();
-    status.ready.then(|| now_here.checked_sub(now.since(status.at)).unwrap_or(now_here))
-}
-
 /// The status that a task starts with here.
-pub(crate) fn first_status(task: &Task, now: Timestamp) -> TaskStatus {
+pub fn first_status(task: &Task, now: Timestamp) -> TaskStatus {
     // An agent that has lost its records also gets the tasks that failed long ago. Those must not
     // look like new failures.
     let at = if task.status.state.is_terminal() { task.status.at } else { now };

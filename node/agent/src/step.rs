@@ -1,7 +1,7 @@
 //! The next action of one task: a pure function of its desired and observed state.
 
 use crate::repair::ExitResponse;
-use shoal_model::TaskState;
+use shoal_model::{Task, TaskState};
 
 /// The phase of the task's newest container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +30,32 @@ pub enum Wanted {
     Gone,
     /// The task's record no longer exists. This is like `Gone`, and the node also forgets the task.
     Forgotten,
+}
+
+impl Wanted {
+    /// What an assignment asks for. `is_forgotten`: the managers have deleted the task's record.
+    pub fn of(task: &Task, is_forgotten: bool) -> Self {
+        match task.desired {
+            _ if is_forgotten => Self::Forgotten,
+            TaskState::Remove => Self::Gone,
+            // The managers count the task as ended, and may have replaced it already.
+            _ if task.status.state.is_terminal() => Self::Shutdown,
+            _ if task.is_draining() => Self::Draining,
+            TaskState::Running => Self::Running,
+            desired if desired > TaskState::Running => Self::Shutdown,
+            _ => Self::Ready,
+        }
+    }
+}
+
+/// The assignment that counts after a node has `received` a task that it had as `known`.
+///
+/// A stop request is never undone: a new leader may not know yet that its predecessor sent it.
+pub fn merge_assignment(known: &Task, mut received: Task) -> Task {
+    if known.desired > TaskState::Running || !received.is_draining() {
+        received.desired = received.desired.max(known.desired);
+    }
+    received
 }
 
 /// Everything that decides about the next action.

@@ -6,6 +6,7 @@ use crate::managers::{Known, Managers};
 use crate::runs::first_status;
 use crate::runtime::{ContainerPhase, Found, RuntimeError};
 use crate::standstill;
+use crate::step::merge_assignment;
 use crate::task::{Assignment, Driver, Shared};
 use futures_util::FutureExt as _;
 use parking_lot::{Mutex, MutexGuard};
@@ -401,12 +402,8 @@ impl Tasks {
         }
         let volumes = task.volumes.iter().map(|used| used.name.clone());
         state.volumes_seen.extend(volumes);
-        // A stop request is never undone: a new leader may not know yet that its predecessor sent
-        // it.
-        if let Some(known) = &known
-            && (known.task.desired > TaskState::Running || !task.is_draining())
-        {
-            task.desired = task.desired.max(known.task.desired);
+        if let Some(known) = &known {
+            task = merge_assignment(&known.task, task);
         }
         let assignment = Assignment {
             must_wait: known.map_or(!task.volumes.is_empty(), |known| known.must_wait),

@@ -17,20 +17,20 @@ impl Driver {
         if task.spec.lifecycle != Lifecycle::Compose {
             return;
         }
-        let mut known = std::mem::take(&mut self.status.anonymous_volumes);
+        let mut known = std::mem::take(&mut self.local.status.anonymous_volumes);
         let inherited = task.terms.inherits_from.and_then(|id| self.shared.reports.get(id));
         known.extend(inherited.into_iter().flat_map(|status| status.anonymous_volumes));
         let noted = running.anonymous_volumes.iter().map(|volume| AnonymousVolume {
             has_data: known.iter().any(|old| old.name == volume.name && old.has_data),
             ..volume.clone()
         });
-        self.status.anonymous_volumes = noted.collect();
+        self.local.status.anonymous_volumes = noted.collect();
     }
 
     /// The time until the next search for data. `None` if no volume is left to search.
     pub(super) fn next_search(&self) -> Option<Duration> {
-        self.status.anonymous_volumes.iter().any(|volume| !volume.has_data).then(|| {
-            let age = self.shared.clock.now().since(self.status.at);
+        self.local.status.anonymous_volumes.iter().any(|volume| !volume.has_data).then(|| {
+            let age = self.shared.clock.now().since(self.local.status.at);
             (age / 4).clamp(SEARCH_PERIOD_MIN, SEARCH_PERIOD_MAX)
         })
     }
@@ -38,11 +38,12 @@ impl Driver {
     /// Looks for data in the task's anonymous volumes. It does nothing while an update watches the
     /// task, because a new status would restart the monitor window.
     pub(super) async fn search_for_data(&mut self, task: &Task) {
-        let Some(id) = self.held.as_ref().map(|held| held.id).filter(|_| !self.is_monitored(task))
+        let Some(id) =
+            self.local.container().filter(|_| !self.local.is_monitored(task, self.shared.now()))
         else {
             return;
         };
-        for volume in &mut self.status.anonymous_volumes {
+        for volume in &mut self.local.status.anonymous_volumes {
             if !volume.has_data {
                 let search = self.shared.runtime.has_data(&volume.name);
                 volume.has_data = self.shared.leased(task, id, search).await;

@@ -1,10 +1,10 @@
 //! The steps that bring a task up: its image, its container, and the start of its program.
 
-use super::{Driver, Held, HeldState};
+use super::Driver;
+use crate::local_task::{Held, HeldState};
 use crate::runtime::{Exit, Health, Running, RuntimeError};
 use crate::step::Wanted;
 use shoal_model::spec::OnPartition;
-use shoal_model::task::ExitCause;
 use shoal_model::{Task, TaskState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const PULL_REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
 
 impl Driver {
     pub(super) async fn prepare(&mut self, task: &Arc<Task>) -> Result<bool, RuntimeError> {
-        self.report(TaskState::Preparing, "preparing", None);
+        self.enter(TaskState::Preparing);
         let runtime = Arc::clone(&self.shared.runtime);
         let task = Arc::clone(task);
         let auth = self.assignment.borrow().registry_auth.clone();
@@ -35,12 +35,12 @@ impl Driver {
             tokio::select! {
                 () = tokio::time::sleep(period) => {
                     let before = std::mem::replace(&mut pulled_bytes, runtime.pulled_bytes());
-                    self.status.pulled_bytes += pulled_bytes.saturating_sub(before);
+                    self.local.status.pulled_bytes += pulled_bytes.saturating_sub(before);
                     self.publish();
                 }
                 result = &mut prepared => {
                     result?;
-                    self.report(TaskState::Ready, "prepared", None);
+                    self.enter(TaskState::Ready);
                     return Ok(true);
                 }
                 changed = self.assignment.changed() => {
@@ -57,7 +57,7 @@ impl Driver {
     }
 
     pub(super) async fn create(&mut self, task: &Task) -> Result<(), RuntimeError> {
-        self.report(TaskState::Starting, "starting", None);
+        self.enter(TaskState::Starting);
         let _permit = self.shared.starts.acquire().await;
         let deadline = (task.on_partition == OnPartition::Stop)
             .then(|| self.shared.lease.deadline())
@@ -65,7 +65,7 @@ impl Driver {
         let mut task = task.clone();
         // Once the task has run, its volumes hold data, so they must exist and are not created
         // anew. One may be missing after a reboot, if its disk is not mounted.
-        let has_run = self.status.state == TaskState::Running;
+        let has_run = self.local.status.state == TaskState::Running;
         task.volumes.iter_mut().for_each(|volume| volume.must_exist |= has_run);
         // An earlier task that is between two of its containers still needs its anonymous volumes,
         // so they are not inherited until it has ended.
@@ -75,26 +75,25 @@ impl Driver {
             .take_if(|old| reports.get(*old).is_some_and(|it| !it.state.is_terminal()));
         let id = self.shared.runtime.create(&task, self.made, deadline).await?;
         self.made = self.made.saturating_add(1);
-        let state = HeldState::Created;
-        self.held = Some(Held { id, state });
+        self.local.created(id);
         Ok(())
     }
 
     pub(super) async fn start(&mut self, task: &Task) -> Result<(), RuntimeError> {
-        let Some(id) = self.held.as_ref().map(|held| held.id) else {
+        let Some(id) = self.local.container() else {
             return Ok(());
         };
         if task.one_off.is_some() {
             // The client of a one-off task needs the container's id to start it, so the status gets
             // the id now.
-            self.status.container = Some(Running::unchecked(0).status(id));
+            self.local.status.container = Some(Running::unchecked(0).status(id));
         }
         let permit = self.shared.starts.acquire().await;
         if task.on_partition == OnPartition::Stop {
             // Making the container, and the wait for this permit, may have outlived the deadline
             // that the container was made with. So the deadline is renewed before the start.
             match self.shared.lease.deadline() {
-                Some(deadline) if self.has_lease(task) => {
+                Some(deadline) if self.shared.has_lease(task) => {
                     self.shared.runtime.renew(id, deadline).await?;
                 }
                 // The next iteration waits for a lease.
@@ -105,40 +104,34 @@ impl Driver {
         drop(permit);
         let is_probed = task.spec.readiness.is_some() || !task.route_ports.is_empty();
         let is_unchecked = running.health == Health::Unchecked && !is_probed;
-        if is_unchecked && task.needs_network() && self.has_clients(task) {
+        if is_unchecked && task.needs_network() && self.local.has_clients(task, self.shared.now()) {
             // Other nodes learn of a task faster than most programs open their port, so wait
             // briefly for the program to listen before reporting it as running.
             let listening = self.shared.runtime.listening(&running, LISTEN_WAIT_MAX);
             self.shared.leased(task, id, listening).await;
         }
-        self.status.err.clear();
-        self.hold_running(id, running, Some(Instant::now()));
-        let is_first = self.status.state < TaskState::Running;
-        self.report(TaskState::Running, if is_first { "started" } else { "restarted" }, None);
+        // The ports of the task's routes may have changed during the start.
+        let task = Arc::clone(&self.assignment.borrow().task);
+        let probing = self.local.started(&task, id, running, self.shared.now());
+        self.watch_running(&task, probing);
+        self.publish();
         Ok(())
-    }
-
-    /// Whether clients are likely to connect as soon as the task is in rotation.
-    fn has_clients(&self, task: &Task) -> bool {
-        let last_exit = self.status.exits.last();
-        let was_interrupted = last_exit.is_some_and(|exit| exit.cause == ExitCause::Interrupted);
-        self.is_monitored(task) || self.was_standby || was_interrupted
     }
 
     /// Handles a program that can't be started. The first start fails the task, and later ones
     /// follow the restart policy.
     pub(super) fn start_failed(&mut self, task: &Task, exit_code: i32, reason: String) {
-        if self.status.state < TaskState::Running {
+        if self.local.status.state < TaskState::Running {
             self.report(TaskState::Failed, "could not be started", Some(reason));
             return;
         }
-        let Some(id) = self.held.as_ref().map(|held| held.id) else {
+        let Some(id) = self.local.container() else {
             self.report(TaskState::Failed, "could not be restarted", Some(reason));
             return;
         };
         let running = Running::unchecked(0);
         let since = Some(Instant::now());
-        self.held = Some(Held { id, state: HeldState::Running { running, since } });
+        self.local.held = Some(Held { id, state: HeldState::Running { running, since } });
         let at = self.shared.clock.now();
         // The lease may have run out during the start, so the exit is marked as interrupted.
         let exit = Exit {

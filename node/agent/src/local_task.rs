@@ -1,0 +1,477 @@
+//! What a node knows about one of its tasks, and how each event changes that.
+//!
+//! This is the pure part of the loop in `task`, which performs the I/O and passes the results in.
+//! The model checker drives the same functions with containers of its own.
+
+use crate::probes::{Conclusion, Probing};
+use crate::repair::{End, ExitResponse, GOOD_RUN, History, wait_after_filling};
+use crate::runs::{cause, describe};
+use crate::runtime::{ContainerPhase, Exit, Found, Health, Running};
+use crate::step::{self, Action, Phase, Situation, Wanted};
+use shoal_model::lifecycle::StartGrace;
+use shoal_model::rank::MemoryKill;
+use shoal_model::spec::RestartCondition;
+use shoal_model::task::{EXITS_KEPT_MAX, ExitCause, ExitRecord, FILLED_DISK};
+use shoal_model::{ContainerId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::Instant;
+use tracing::info;
+
+/// The reason of an exit that fencing caused.
+const FENCED: &str = "stopped because this node lost contact with the managers";
+
+/// The reason of an exit that happened because the machine or its daemon shut down.
+const REBOOTED: &str = "interrupted by a restart of its node";
+
+/// One reading of a node's two clocks.
+#[derive(Debug, Clone, Copy)]
+pub struct Now {
+    pub instant: Instant,
+    pub wall: Timestamp,
+}
+
+/// One task on its node.
+#[derive(Debug, Clone)]
+pub struct LocalTask {
+    pub id: TaskId,
+    /// The status to report.
+    pub status: TaskStatus,
+    /// Why the container is not ready, while `status.err` says so.
+    pub unready: Option<String>,
+    /// When the task first entered rotation.
+    pub served_since: Option<Instant>,
+    /// Whether an earlier daemon has seen the task's monitor window end.
+    pub is_past_window: bool,
+    /// The task had to wait for its start, which means that it replaces another task.
+    pub was_standby: bool,
+    /// The task's newest container.
+    pub held: Option<Held>,
+    /// Since when this daemon has waited for the running container to be healthy for the first
+    /// time.
+    pub starting_since: Option<Instant>,
+    /// The task's earlier containers, oldest first, which are kept for their logs. There are at
+    /// most `EXITS_KEPT_MAX`.
+    pub previous: VecDeque<ContainerId>,
+    /// The last kill for memory, which may not be in the status yet.
+    pub last_kill: Option<MemoryKill>,
+    pub history: History,
+}
+
+/// A container of a task.
+#[derive(Debug, Clone)]
+pub struct Held {
+    pub id: ContainerId,
+    pub state: HeldState,
+}
+
+/// How far a container has come.
+#[derive(Debug, Clone)]
+pub enum HeldState {
+    Created,
+    /// `since` is `None` if an earlier daemon has started the container.
+    Running {
+        running: Running,
+        since: Option<Instant>,
+    },
+    Exited {
+        end: End,
+        verdict: ExitResponse,
+        restart_at: Instant,
+    },
+}
+
+/// A task that goes on from a stored status.
+#[derive(Debug)]
+pub struct Resumed {
+    pub task: LocalTask,
+    /// Set if its container runs.
+    pub probing: Option<Probing>,
+    /// Old containers that are no longer kept, and must be removed.
+    pub stale: Vec<ContainerId>,
+}
+
+impl LocalTask {
+    /// Goes on from `status`, with the containers that were found. A new task has none.
+    pub fn resume(
+        task: &Task,
+        status: TaskStatus,
+        mut found: Vec<Found>,
+        has_lease: bool,
+        now: Now,
+    ) -> Resumed {
+        found.sort_by_key(|found| found.created);
+        let was_running = status.container.as_ref().is_some_and(|container| container.pid != 0);
+        let was_unready = was_running && !status.ready && !status.state.is_terminal();
+        let newest = found.pop();
+        let mut previous: VecDeque<_> = found.iter().map(|found| found.container_id).collect();
+        let stale = previous.drain(..found.len().saturating_sub(EXITS_KEPT_MAX)).collect();
+        // The earlier daemon has used the same wall clock.
+        let served_since = now.instant.checked_sub(now.wall.since(status.at));
+        let mut local = Self {
+            id: task.id,
+            history: History::resumed(status.restarts, status.at),
+            // A task that was restarted here had passed its monitor window, or had none.
+            is_past_window: status.restarts > 0 || status.has_flapped(),
+            unready: was_unready.then(String::new),
+            served_since: status.ready.then(|| served_since.unwrap_or(now.instant)),
+            last_kill: status.memory_kill,
+            status,
+            was_standby: false,
+            held: None,
+            starting_since: None,
+            previous,
+        };
+        let probing = newest.and_then(|found| local.adopt(task, found, has_lease, now));
+        // The stored status may be that of a container which is lost, so the task stays ready only
+        // if a container runs.
+        local.status.ready &= probing.is_some();
+        Resumed { task: local, probing, stale }
+    }
+
+    fn adopt(&mut self, task: &Task, found: Found, has_lease: bool, now: Now) -> Option<Probing> {
+        let id = found.container_id;
+        match found.phase {
+            ContainerPhase::Created => self.created(id),
+            ContainerPhase::Running(running) => {
+                return Some(self.hold_running(task, id, running, None, now));
+            }
+            ContainerPhase::Exited(exit) => {
+                let state = HeldState::Running { running: Running::unchecked(0), since: None };
+                self.held = Some(Held { id, state });
+                // A reboot is not the program's fault, and the exit code that it caused says
+                // nothing.
+                let rebooted =
+                    exit.interrupted && task.spec.restart.condition != RestartCondition::None;
+                let excuse = excuse(&exit, rebooted, has_lease);
+                self.judge_exit(task, exit, excuse, now);
+            }
+        }
+        None
+    }
+
+    /// The next action. `may_start` is [`Situation::has_lease`].
+    pub fn next_action(
+        &mut self,
+        task: &Task,
+        wanted: Wanted,
+        may_start: bool,
+        now: Now,
+    ) -> Action {
+        // A power cut can lose the last statuses on disk, and the managers ignore a status that is
+        // behind theirs. So if they know the task as running, this node's status catches up.
+        let known = task.status.state;
+        if known == TaskState::Running && self.status.state < known {
+            self.report(known, &self.status.message.clone(), None, now);
+        }
+        self.was_standby |= wanted == Wanted::Ready;
+        step::next(&Situation {
+            observed: self.status.state,
+            wanted,
+            phase: match self.held.as_ref().map(|held| &held.state) {
+                None => Phase::Absent,
+                Some(HeldState::Created) => Phase::Created,
+                Some(HeldState::Running { .. }) => Phase::Running,
+                Some(HeldState::Exited { verdict, .. }) => Phase::Exited(*verdict),
+            },
+            has_previous: !self.previous.is_empty(),
+            has_lease: may_start,
+        })
+    }
+
+    /// The id of the task's newest container.
+    pub fn container(&self) -> Option<ContainerId> {
+        self.held.as_ref().map(|held| held.id)
+    }
+
+    /// Enters a state with its usual message.
+    pub fn enter(&mut self, state: TaskState, now: Now) {
+        let message = match state {
+            TaskState::Accepted => "accepted",
+            TaskState::Preparing => "preparing",
+            TaskState::Ready => "prepared",
+            TaskState::Starting => "starting",
+            TaskState::Running => "started",
+            TaskState::Complete => "finished",
+            TaskState::Shutdown => "shutdown",
+            TaskState::Failed => "failed",
+            _ => "",
+        };
+        self.report(state, message, None, now);
+    }
+
+    /// Changes the status. The observed state only moves forward.
+    pub(crate) fn report(
+        &mut self,
+        state: TaskState,
+        message: &str,
+        err: Option<String>,
+        now: Now,
+    ) {
+        let forward = state > self.status.state && !self.status.state.is_terminal();
+        if forward {
+            info!(task_id = %self.id, from = %self.status.state, to = %state, "task state changed");
+            self.status.state = state;
+        }
+        if self.status.state.is_terminal() {
+            self.status.ready = false;
+        }
+        self.status.at = now.wall;
+        message.clone_into(&mut self.status.message);
+        if let Some(err) = err {
+            (self.status.err, self.unready) = (err, None);
+        }
+    }
+
+    /// A container was made for the task.
+    pub fn created(&mut self, id: ContainerId) {
+        self.held = Some(Held { id, state: HeldState::Created });
+    }
+
+    /// The container has started.
+    pub fn started(&mut self, task: &Task, id: ContainerId, running: Running, now: Now) -> Probing {
+        self.status.err.clear();
+        let probing = self.hold_running(task, id, running, Some(now.instant), now);
+        let is_first = self.status.state < TaskState::Running;
+        self.report(TaskState::Running, if is_first { "started" } else { "restarted" }, None, now);
+        probing
+    }
+
+    fn hold_running(
+        &mut self,
+        task: &Task,
+        id: ContainerId,
+        running: Running,
+        since: Option<Instant>,
+        now: Now,
+    ) -> Probing {
+        // A new daemon has no probe results yet, so the task stays in rotation until a probe fails.
+        let was_ready = self.status.ready
+            && self.status.container.as_ref().is_some_and(|known| known.container_id == id);
+        let probing = Probing::new(task, &running, was_ready, self.is_monitored(task, now));
+        self.starting_since = (!was_ready).then_some(now.instant);
+        self.status.container = Some(running.status(id));
+        self.status.ports.clone_from(&running.ports);
+        self.status.nested_volumes.clone_from(&running.nested_volumes);
+        self.judge_readiness(&task.spec, running.health, &probing.first, was_ready, now);
+        self.held = Some(Held { id, state: HeldState::Running { running, since } });
+        probing
+    }
+
+    /// Sets the task's readiness from its readiness probe or its health check, and from the ports
+    /// of its routes.
+    fn judge_readiness(
+        &mut self,
+        spec: &TaskSpec,
+        health: Health,
+        conclusion: &Conclusion,
+        was_ready: bool,
+        now: Now,
+    ) {
+        self.starting_since.take_if(|_| health == Health::Healthy);
+        let unready = conclusion.why_unready(spec, health, was_ready);
+        self.status.awaits_port = unready.is_none() && conclusion.closed_port.is_some();
+        let unready = unready.or_else(|| conclusion.closed_port.clone());
+        self.status.ready = unready.is_none();
+        match unready {
+            Some(reason) if reason.is_empty() => {}
+            Some(reason) => {
+                self.status.err = format!("{}{reason}", TaskStatus::UNREADY_BECAUSE);
+                self.unready = Some(reason);
+            }
+            None => {
+                self.forget_unreadiness();
+                self.served_since.get_or_insert(now.instant);
+            }
+        }
+    }
+
+    fn forget_unreadiness(&mut self) {
+        self.status.awaits_port = false;
+        if self.unready.take().is_some() {
+            self.status.err.clear();
+        }
+    }
+
+    /// The running container's health or the conclusion of its probes has changed. Returns a reason
+    /// if the container must be stopped for that, and then counts as failed.
+    pub fn checked(
+        &mut self,
+        task: &Task,
+        health: Health,
+        conclusion: &Conclusion,
+        now: Now,
+    ) -> Option<String> {
+        if let Some(Held { state: HeldState::Running { running, .. }, .. }) = &mut self.held {
+            running.health = health;
+        }
+        let was_ready = self.status.ready;
+        self.judge_readiness(&task.spec, health, conclusion, was_ready, now);
+        if self.status.ready == was_ready {
+            return None;
+        }
+        if was_ready && self.is_monitored(task, now) {
+            // Without probes, the health check has failed, which stops the container anyway.
+            let why = self.unready.as_deref().unwrap_or_default();
+            return task
+                .spec
+                .probes()
+                .next()
+                .map(|_| format!("{}{why}", ExitRecord::LOST_READINESS));
+        }
+        let message = match (was_ready, self.status.has_flapped()) {
+            (true, _) => TaskStatus::UNREADY,
+            (false, true) => TaskStatus::READY_AGAIN,
+            (false, false) => "started",
+        };
+        self.report(TaskState::Running, message, None, now);
+        None
+    }
+
+    /// Whether an update is watching the task, which it does until the task has served for the
+    /// monitor window.
+    pub fn is_monitored(&self, task: &Task, now: Now) -> bool {
+        let window = task.monitor_ns.filter(|_| !self.is_past_window).map(Duration::from_nanos);
+        window.is_some_and(|window| {
+            self.served_since.is_none_or(|since| now.instant - since < window)
+        })
+    }
+
+    /// How much longer the running container may fail its health check.
+    pub(crate) fn grace_left(&self, task: &Task, now: Now) -> Duration {
+        match (task.terms.start_grace, self.starting_since) {
+            (StartGrace::None, _) | (_, None) => Duration::ZERO,
+            (StartGrace::Milliseconds(ms), Some(since)) => {
+                Duration::from_millis(ms).saturating_sub(now.instant - since)
+            }
+            (StartGrace::Unlimited, Some(_)) => Duration::MAX,
+        }
+    }
+
+    /// Whether clients are likely to connect as soon as the task is in rotation.
+    pub(crate) fn has_clients(&self, task: &Task, now: Now) -> bool {
+        let last_exit = self.status.exits.last();
+        let was_interrupted = last_exit.is_some_and(|exit| exit.cause == ExitCause::Interrupted);
+        self.is_monitored(task, now) || self.was_standby || was_interrupted
+    }
+
+    /// The running container has exited, although the managers did not ask for that.
+    pub fn exited(&mut self, task: &Task, exit: Exit, has_lease: bool, now: Now) {
+        let excuse = excuse(&exit, false, has_lease);
+        self.judge_exit(task, exit, excuse, now);
+    }
+
+    fn judge_exit(&mut self, task: &Task, mut exit: Exit, excuse: Option<&str>, now: Now) {
+        let Some(Held { id, state: HeldState::Running { since, .. } }) = self.held else {
+            return;
+        };
+        if exit.at == Timestamp::default() {
+            exit.at = now.wall;
+        }
+        if let Some(excuse) = excuse {
+            excuse.clone_into(&mut exit.reason);
+        }
+        let end = End {
+            success: exit.exit_code == 0 && exit.reason.is_empty(),
+            ran_for: since.map_or(GOOD_RUN, |since| now.instant - since),
+            at: exit.at,
+            monitored: self.is_monitored(task, now),
+            excused: excuse.is_some(),
+        };
+        let verdict = if task.terms.may_complete && end.success && !exit.interrupted {
+            ExitResponse::End(TaskState::Complete)
+        } else {
+            self.history.judge(&task.spec.restart, &end)
+        };
+        let wait = match verdict {
+            ExitResponse::Restart(wait) if exit.reason == FILLED_DISK && end.ran_for < GOOD_RUN => {
+                let earlier = self.status.exits.iter().filter(|it| it.reason == FILLED_DISK);
+                wait.max(wait_after_filling(earlier.count()))
+            }
+            ExitResponse::Restart(wait) => wait,
+            ExitResponse::End(_) => Duration::ZERO,
+        };
+        self.note_exit(task, id, &exit, &end);
+        let state = HeldState::Exited { end, verdict, restart_at: now.instant + wait };
+        self.held = Some(Held { id, state });
+        info!(task_id = %self.id, exit_code = exit.exit_code, ?verdict, "task container exited");
+    }
+
+    fn note_exit(&mut self, task: &Task, id: ContainerId, exit: &Exit, end: &End) {
+        self.forget_unreadiness();
+        self.status.ready = false;
+        self.status.container = Some(exit.status(id));
+        // A restarted daemon also finds exits that are recorded already, or that the managers asked
+        // for.
+        let is_known = self.status.exits.last().is_some_and(|last| last.container_id == Some(id));
+        if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
+            return;
+        }
+        self.last_kill = exit.memory_kill.or(self.last_kill);
+        self.status.memory_kill = self.last_kill;
+        let reason = describe(exit);
+        if !end.success {
+            self.status.err.clone_from(&reason);
+        }
+        if self.status.exits.len() >= EXITS_KEPT_MAX {
+            self.status.exits.remove(0);
+        }
+        self.status.exits.push(ExitRecord {
+            container_id: Some(id),
+            at: exit.at,
+            exit_code: exit.exit_code,
+            reason,
+            cause: cause(exit, end),
+        });
+    }
+
+    /// The time at which the exited container may be replaced, if that is still ahead.
+    pub fn wait_for_restart(&mut self, now: Now) -> Option<Instant> {
+        let Some(Held { state: HeldState::Exited { restart_at, .. }, .. }) = self.held else {
+            return None;
+        };
+        (now.instant < restart_at).then(|| {
+            self.report(self.status.state, "waiting to restart", None, now);
+            restart_at
+        })
+    }
+
+    /// Moves the exited container to the previous ones, so that a new one is made. The caller has
+    /// made room there.
+    pub fn restart(&mut self, now: Now) {
+        let Some(Held { id, state: HeldState::Exited { end, .. } }) = self.held else { return };
+        self.previous.push_back(id);
+        self.held = None;
+        self.history.restarted(&end);
+        self.status.restarts = self.status.restarts.saturating_add(1);
+        self.report(self.status.state, "restarting", None, now);
+    }
+
+    /// The container is about to get its stop signal.
+    pub const fn stopping(&mut self) {
+        self.status.ready = false;
+    }
+
+    /// The container has exited because the managers wanted it stopped.
+    pub fn stopped(&mut self, task: &Task, exit: &Exit, now: Now) {
+        let Some(id) = self.container() else { return };
+        self.status.container = Some(exit.status(id));
+        let end =
+            End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, excused: false };
+        let verdict = self.history.judge(&task.spec.restart, &end);
+        let state = HeldState::Exited { end, verdict, restart_at: now.instant };
+        self.held = Some(Held { id, state });
+    }
+}
+
+/// The reason of an exit that is not the program's fault.
+const fn excuse(exit: &Exit, rebooted: bool, has_lease: bool) -> Option<&'static str> {
+    // A new agent has no lease yet, so a missing lease alone does not show that fencing ended the
+    // container.
+    let lost_lease = exit.interrupted && !has_lease;
+    match (exit.fenced, rebooted, lost_lease) {
+        (true, _, _) | (false, false, true) => Some(FENCED),
+        (false, true, _) => Some(REBOOTED),
+        (false, false, false) => None,
+    }
+}
