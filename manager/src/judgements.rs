@@ -17,7 +17,7 @@ pub struct Judgements {
 }
 
 /// Tells a loop for which services a conclusion has changed. The default one never learns of any.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Subscription<T> {
     receiver: Option<watch::Receiver<T>>,
     seen: T,

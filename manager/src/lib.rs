@@ -128,3 +128,4 @@ pub mod volume_feeds;
 
 pub use alerts::{SendError, post_signed};
 pub use manager::{Manager, ManagerHandle, ManagerOptions, Start};
+pub use runner::{FULL_PASS_PERIOD, Reconciler};

@@ -80,17 +80,7 @@ impl Backlog {
                 self.awaiting_level.remove(id);
             }
         }
-        // A running task may have written to its volumes, even if the node dies before it lists
-        // them.
-        let running = all.iter().filter(|(_, status)| status.state == TaskState::Running);
-        let used = running.filter_map(|(id, _)| state.task(*id)).flat_map(|task| &task.volumes);
-        let materialized = materialized(state, self.node_id, used.map(|used| used.name.clone()));
-        let news = all.into_iter().filter(|(id, status)| {
-            state.task(*id).is_some_and(|task| accepts_report(&task.status, status))
-        });
-        let news = news
-            .map(|(task_id, status)| StoreAction::SetTaskStatus { task_id, status: status.into() });
-        self.statuses = Some((batch, materialized.into_iter().chain(news).collect()));
+        self.statuses = Some((batch, status_actions(state, self.node_id, all)));
     }
 
     /// Forgets a batch of which a part was lost, so that it is not acknowledged. The node will
@@ -196,6 +186,24 @@ impl Backlog {
         }
         actions
     }
+}
+
+/// The writes for the statuses that a node has reported.
+pub fn status_actions(
+    state: &State,
+    node_id: NodeId,
+    all: Vec<(TaskId, TaskStatus)>,
+) -> Vec<StoreAction> {
+    // A running task may have written to its volumes, even if the node dies before it lists them.
+    let running = all.iter().filter(|(_, status)| status.state == TaskState::Running);
+    let used = running.filter_map(|(id, _)| state.task(*id)).flat_map(|task| &task.volumes);
+    let materialized = materialized(state, node_id, used.map(|used| used.name.clone()));
+    let news = all.into_iter().filter(|(id, status)| {
+        state.task(*id).is_some_and(|task| accepts_report(&task.status, status))
+    });
+    let news =
+        news.map(|(task_id, status)| StoreAction::SetTaskStatus { task_id, status: status.into() });
+    materialized.into_iter().chain(news).collect()
 }
 
 /// Whether the store has all of the description that its feature level can hold.

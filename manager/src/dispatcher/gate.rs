@@ -9,62 +9,50 @@
 //! timeout.
 //!
 //! The set of held tasks is derived from the store, so a new leader holds the same tasks and
-//! restarts the wait.
+//! restarts the wait. This module is pure, and `gate_loop` runs it.
 
+use super::assignments::node_concerned;
 use super::leases::CONFIRMED_FOR;
-use super::live::{Live, resend_drained};
-use crate::context::Context;
-use crate::netfeed::{FeedTerm, is_reachable};
-use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
-use shoal_model::command::ObjectKey;
+use crate::netfeed::is_reachable;
 use shoal_model::spec::{EndpointMode, OnPartition};
 use shoal_model::{NodeId, Task, TaskId, TaskState, Version};
 use shoal_rules::task::{in_rotation, is_lost};
-use shoal_store::{Change, Entity, State, Store};
-use std::collections::btree_map::Entry;
+use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::time::Instant;
-use tracing::warn;
 
 /// The time that a client has between an answer for a name and its connection.
-const LOOKUP_GRACE: Duration = Duration::from_millis(300);
+pub(super) const LOOKUP_GRACE: Duration = Duration::from_millis(300);
 
 /// How often the gate checks whether leases and requests have ended, while it holds tasks.
-const LEASES_PERIOD: Duration = Duration::from_millis(50);
+pub(super) const LEASES_PERIOD: Duration = Duration::from_millis(50);
 
 /// Tasks whose stop request is still held back.
-#[derive(Debug)]
-pub(super) struct Gate {
-    inner: Mutex<Inner>,
-    wake: Notify,
+#[derive(Debug, Clone)]
+pub struct Gate {
+    pub held: BTreeMap<TaskId, Held>,
+    /// The tasks that were held for long enough. They stay here until they have stopped.
+    pub released: BTreeSet<TaskId>,
     /// The time from which no other manager renews a lease. Until then, the previous leader may
     /// still do so.
-    alone_from: Instant,
+    pub alone_from: Instant,
 }
 
-#[derive(Debug, Default)]
-struct Inner {
-    held: BTreeMap<TaskId, Held>,
-    /// The tasks that were held for long enough. They stay here until they have stopped.
-    released: BTreeSet<TaskId>,
-}
-
+/// The wait of one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Held {
-    node_id: NodeId,
+pub struct Held {
+    pub node_id: NodeId,
     /// When the wait began.
-    since: Instant,
+    pub since: Instant,
     /// The version of the network state from which the task takes no new connections.
-    version: Version,
+    pub version: Version,
     /// By this time every lease that a node held when the wait began has ended.
-    until: Instant,
+    pub until: Instant,
     /// How long cached DNS answers may still lead to the task.
-    rest: Duration,
+    pub rest: Duration,
     /// No new traffic is directed to the task; earlier DNS answers may be used until this time.
-    rests_until: Option<Instant>,
+    pub rests_until: Option<Instant>,
 }
 
 /// Whether others may still send new connections to a task that is to go. One that is not ready
@@ -127,100 +115,104 @@ fn drain_timeout(state: &State, id: TaskId) -> Duration {
 
 /// The result of checking the gate.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Opened {
+pub struct Opened {
     /// Tasks that are released now, with their nodes.
-    tasks: Vec<(NodeId, TaskId)>,
+    pub tasks: Vec<(NodeId, TaskId)>,
     /// Versions that were not confirmed in time.
-    overdue: BTreeSet<Version>,
+    pub overdue: BTreeSet<Version>,
 }
 
 impl Gate {
     /// Creates the gate of a manager that leads from `now` on.
-    pub(super) fn new(now: Instant) -> Self {
-        Self { inner: Mutex::default(), wake: Notify::new(), alone_from: now + CONFIRMED_FOR }
+    pub fn new(now: Instant) -> Self {
+        Self { held: BTreeMap::new(), released: BTreeSet::new(), alone_from: now + CONFIRMED_FOR }
     }
 
     /// Whether the stop request for `task` must be held back. A held task is released later,
     /// whichever caller checks it first.
-    pub(super) fn holds(&self, state: &State, task: &Task, now: Instant) -> bool {
+    pub fn holds(&mut self, state: &State, task: &Task, now: Instant) -> bool {
         if !is_to_go(task) {
             return false;
         }
         if !drains(state, task) {
             // The task may have been replaced, so it must not be told to run when its node comes
             // back.
-            self.inner.lock().released.insert(task.id);
+            self.released.insert(task.id);
             return false;
         }
         self.hold(state, task, now)
     }
 
     /// Holds every task that `state` wants gone and that may still get connections.
-    pub(super) fn look_at_all(&self, state: &State, now: Instant) {
+    pub fn look_at_all(&mut self, state: &State, now: Instant) {
         for task in state.tasks().filter(|task| drains(state, task)) {
             self.hold(state, task, now);
         }
     }
 
-    /// Records a change. Returns a task that no longer has to wait, so that it can be sent.
-    pub(super) fn observe(&self, state: &State, change: &Change, now: Instant) -> Option<TaskId> {
-        let ObjectKey::Task(id) = change.key else {
-            return None;
+    /// Records the change of a task. Returns the task with its node if that must be sent the task
+    /// now. A held task is sent once it is released.
+    pub fn route(
+        &mut self,
+        state: &State,
+        change: &Change,
+        now: Instant,
+    ) -> Option<(NodeId, TaskId)> {
+        let task = change.newest().and_then(Entity::as_task)?;
+        let exists = change.after.is_some();
+        let was_held = if exists && drains(state, task) {
+            false
+        } else {
+            if !exists || task.status.state.is_terminal() {
+                self.released.remove(&task.id);
+            }
+            self.held.remove(&task.id).is_some()
         };
-        let after = change.after.as_ref().and_then(Entity::as_task);
-        match after {
-            Some(task) if drains(state, task) => {
-                self.hold(state, task, now);
-                None
-            }
-            _ => {
-                let mut inner = self.inner.lock();
-                if after.is_none_or(|task| task.status.state.is_terminal()) {
-                    inner.released.remove(&id);
-                }
-                inner.held.remove(&id).map(|_| id)
-            }
+        let is_held = self.holds(state, task, now);
+        if was_held {
+            return Some((task.node_id?, task.id));
         }
+        node_concerned(change).filter(|_| !is_held)
     }
 
     /// Holds `task` unless it was released before; answers whether it is held.
-    fn hold(&self, state: &State, task: &Task, now: Instant) -> bool {
-        let Some(node_id) = task.node_id else {
+    fn hold(&mut self, state: &State, task: &Task, now: Instant) -> bool {
+        let Some(node_id) = task.node_id.filter(|_| !self.released.contains(&task.id)) else {
             return false;
         };
-        let mut inner = self.inner.lock();
-        if inner.released.contains(&task.id) {
-            return false;
-        }
-        if let Entry::Vacant(free) = inner.held.entry(task.id) {
-            free.insert(Held {
-                node_id,
-                since: now,
-                version: task.meta.version,
-                until: now.max(self.alone_from) + state.heartbeats().lease,
-                rest: rest(state, task),
-                rests_until: None,
-            });
-            self.wake.notify_one();
-        }
+        self.held.entry(task.id).or_insert_with(|| Held {
+            node_id,
+            since: now,
+            version: task.meta.version,
+            until: now.max(self.alone_from) + state.heartbeats().lease,
+            rest: rest(state, task),
+            rests_until: None,
+        });
         true
     }
 
-    fn is_empty(&self) -> bool {
-        self.inner.lock().held.is_empty()
+    /// Releases the tasks that have waited long enough. `confirmed` is the newest version that
+    /// every node with a lease has applied, and `draining` are the tasks with open requests.
+    pub fn release(
+        &mut self,
+        state: &State,
+        confirmed: Version,
+        draining: impl IntoIterator<Item = TaskId>,
+        now: Instant,
+    ) -> Opened {
+        let timeouts = draining.into_iter().map(|id| (id, drain_timeout(state, id))).collect();
+        self.open(confirmed, &timeouts, now)
     }
 
-    /// Releases the tasks that have waited long enough. `timeouts` has the drain timeout of each
-    /// task with open requests.
+    /// `timeouts` has the drain timeout of each task with open requests.
     fn open(
-        &self,
+        &mut self,
         confirmed: Version,
         timeouts: &BTreeMap<TaskId, Duration>,
         now: Instant,
     ) -> Opened {
-        let mut inner = self.inner.lock();
         let mut opened = Opened::default();
-        for (id, held) in &mut inner.held {
+        for (id, held) in &mut self.held {
             let is_confirmed = held.version <= confirmed;
             if !is_confirmed && now < held.until {
                 // The wait for cached DNS answers starts over: a node that returns during that wait
@@ -242,80 +234,17 @@ impl Gate {
             }
         }
         for (_, id) in &opened.tasks {
-            inner.held.remove(id);
-            inner.released.insert(*id);
+            self.held.remove(id);
+            self.released.insert(*id);
         }
         opened
     }
 
     /// The earliest time at which a held task's wait ends, either for the nodes' leases or for
     /// cached DNS answers.
-    fn next(&self) -> Option<Instant> {
-        let inner = self.inner.lock();
-        let times = inner.held.values().map(|held| held.rests_until.unwrap_or(held.until));
+    pub(super) fn next(&self) -> Option<Instant> {
+        let times = self.held.values().map(|held| held.rests_until.unwrap_or(held.until));
         times.min()
-    }
-}
-
-/// Waits until every node with a live lease routes by the stored statuses of the tasks of
-/// `node_id`. That node stops them by itself, because its machine shuts down. Returns false if that
-/// was not confirmed. Open requests get what is left of the same time, whatever their drain timeout
-/// is.
-pub(super) fn drained(context: &Context, node_id: NodeId) -> BoxFuture<'static, bool> {
-    let state = context.store.view();
-    let feeds = context.netfeeds.clone();
-    let reachable = state.tasks_by_node(node_id).filter(|task| is_reachable(task));
-    let versions: BTreeMap<_, _> = reachable.map(|task| (task.id, task.meta.version)).collect();
-    let newest = versions.values().copied().max();
-    let deadline = Instant::now() + state.heartbeats().lease + CONFIRMED_FOR;
-    Box::pin(async move {
-        let Some(version) = newest else { return true };
-        let confirmed = feeds.wait_confirmed(version, deadline).await;
-        tokio::time::sleep(LOOKUP_GRACE).await;
-        while Instant::now() < deadline
-            && feeds.draining().iter().any(|id| versions.contains_key(id))
-        {
-            tokio::time::sleep(LEASES_PERIOD).await;
-        }
-        confirmed.is_ok()
-    })
-}
-
-/// Releases held tasks as the nodes confirm network versions, or as their leases end.
-pub(super) async fn run(gate: &Gate, store: &Store, feeds: &FeedTerm, live: &Mutex<Live>) {
-    let mut progress = feeds.progress();
-    loop {
-        progress.borrow_and_update();
-        if !gate.is_empty() {
-            let confirmed = feeds.confirmed();
-            let state = store.view();
-            let draining = feeds.draining().into_iter();
-            let timeouts = draining.map(|id| (id, drain_timeout(&state, id))).collect();
-            let opened = gate.open(confirmed, &timeouts, Instant::now());
-            for version in &opened.overdue {
-                let nodes = feeds.missing(*version);
-                warn!(%version, ?nodes, "stopping tasks although some nodes have not confirmed that they stopped \
-                     routing to them");
-            }
-            resend_drained(live, &opened.tasks);
-            feeds.pace().await;
-        }
-        let next = gate.next();
-        let deadline = async {
-            match next {
-                Some(at) => {
-                    tokio::time::sleep_until(at.min(Instant::now() + LEASES_PERIOD)).await;
-                }
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            () = gate.wake.notified() => {}
-            () = deadline => {}
-            changed = progress.changed(), if next.is_some() => if changed.is_err() {
-                return;
-            },
-        }
     }
 }
 
@@ -329,7 +258,7 @@ mod tests {
         let rest = LOOKUP_GRACE;
         let node_id = NodeId::from_bits(1);
         let task_id = TaskId::from_bits(2);
-        let gate = Gate::new(start);
+        let mut gate = Gate::new(start);
         let version = Version(7);
         let held = Held {
             node_id,
@@ -339,8 +268,8 @@ mod tests {
             rest,
             rests_until: None,
         };
-        gate.inner.lock().held.insert(task_id, held);
-        let released = |confirmed, now| gate.open(confirmed, &BTreeMap::new(), now).tasks;
+        gate.held.insert(task_id, held);
+        let mut released = |confirmed, now| gate.open(confirmed, &BTreeMap::new(), now).tasks;
         assert_eq!(released(version, start), []);
         assert_eq!(released(Version(0), start + rest), []);
         assert_eq!(released(version, start + 2 * rest), []);
@@ -352,19 +281,19 @@ mod tests {
         let start = Instant::now();
         let node_id = NodeId::from_bits(1);
         let [idle, finishing, endless] = [1, 2, 3].map(TaskId::from_bits);
-        let gate = Gate::new(start);
+        let mut gate = Gate::new(start);
         let version = Version(7);
         let rest = Duration::ZERO;
         let held = Held { node_id, since: start, version, until: start, rest, rests_until: None };
-        gate.inner.lock().held.extend([idle, finishing, endless].map(|id| (id, held)));
-        let released = |seconds, draining: &[TaskId]| {
+        gate.held.extend([idle, finishing, endless].map(|id| (id, held)));
+        let released = |gate: &mut Gate, seconds, draining: &[TaskId]| {
             let timeouts = draining.iter().map(|id| (*id, Duration::from_secs(30))).collect();
             gate.open(version, &timeouts, start + Duration::from_secs(seconds)).tasks
         };
-        assert_eq!(released(0, &[finishing, endless]), [(node_id, idle)]);
+        assert_eq!(released(&mut gate, 0, &[finishing, endless]), [(node_id, idle)]);
         assert!(gate.next() > Some(start), "the loop would spin");
-        assert_eq!(released(25, &[endless]), [(node_id, finishing)]);
-        assert_eq!(released(29, &[endless]), []);
-        assert_eq!(released(30, &[endless]), [(node_id, endless)]);
+        assert_eq!(released(&mut gate, 25, &[endless]), [(node_id, finishing)]);
+        assert_eq!(released(&mut gate, 29, &[endless]), []);
+        assert_eq!(released(&mut gate, 30, &[endless]), [(node_id, endless)]);
     }
 }

@@ -1,6 +1,7 @@
 //! When a lease may be renewed, and which nodes may still hold one, for callers that wait for them.
 
 use super::live::Live;
+use super::liveness::Liveness;
 use crate::netfeed::Leases;
 use parking_lot::Mutex;
 use shoal_model::{Node, NodeId, NodeState};
@@ -20,6 +21,45 @@ const CONFIRMATION_PERIOD: Duration = Duration::from_millis(25);
 
 /// Heartbeats of one session that may wait. A node gives up its session before it has sent more.
 const UNANSWERED_MAX: usize = 16;
+
+/// Decides whether the heartbeats of one session renew its node's lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct SessionLease {
+    /// The node counted as down at its last heartbeat, or else at its hello.
+    was_down: bool,
+}
+
+/// The answer to a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Renewal {
+    Granted,
+    /// The lease is granted once the node has been sent all of its assignments.
+    AfterAssignments,
+    Refused,
+}
+
+impl SessionLease {
+    /// Begins a session. `is_going_down`: the verdict that the node is down is being stored.
+    pub fn new(state: &State, node_id: NodeId, is_going_down: bool) -> Self {
+        Self { was_down: is_refused(state, node_id, is_going_down) }
+    }
+
+    /// While the store shows the node as down, the orchestrator may replace its fenced tasks at any
+    /// moment. The node must learn of every such decision before a lease lets it start them again.
+    pub fn heartbeat(&mut self, state: &State, node_id: NodeId, is_going_down: bool) -> Renewal {
+        let is_down = is_refused(state, node_id, is_going_down);
+        match (std::mem::replace(&mut self.was_down, is_down), is_down) {
+            (_, true) => Renewal::Refused,
+            (true, false) => Renewal::AfterAssignments,
+            (false, false) => Renewal::Granted,
+        }
+    }
+}
+
+/// Whether the node gets no lease, because it is down or was removed.
+pub(super) fn is_refused(state: &State, node_id: NodeId, is_going_down: bool) -> bool {
+    is_going_down || state.node(node_id).is_none_or(|node| node.is_down())
+}
 
 /// The heartbeats of one session that wait for their answer: the number and the arrival of each,
 /// the oldest first.
@@ -86,24 +126,27 @@ impl LeaseBook {
 }
 
 impl Leases for LeaseBook {
-    /// A lease ends at most one lease length after the last contact with the node. A new leader has
-    /// had no contact yet, so it treats every node as alive for as long as its predecessor's leases
-    /// may last, except those already given up.
     fn live(&self, state: &State) -> BTreeSet<NodeId> {
-        let lease = state.heartbeats().lease;
         let now = Instant::now();
         let live = self.live.lock();
-        let is_live = |node: &&Arc<Node>| {
-            let silence = live.liveness.silence(node.id, now);
-            // A node that has signed off still forwards connections until its networks are gone.
-            if live.liveness.knows(node.id) {
-                silence < lease
-            } else {
-                // The manager that led before may have renewed leases for a while.
-                may_have_lease(node) && silence < lease + CONFIRMED_FOR
-            }
-        };
-        state.nodes().filter(is_live).map(|node| node.id).collect()
+        let leased = state.nodes().filter(|node| holds_lease(state, &live.liveness, node, now));
+        leased.map(|node| node.id).collect()
+    }
+}
+
+/// Whether the node may still send connections by its last network state.
+///
+/// A lease ends at most one lease length after the last contact with the node. A new leader has had
+/// no contact yet, so it treats every node as alive for as long as its predecessor's leases may
+/// last, except those already given up.
+pub fn holds_lease(state: &State, liveness: &Liveness, node: &Node, now: Instant) -> bool {
+    let (lease, silence) = (state.heartbeats().lease, liveness.silence(node.id, now));
+    // A node that has signed off still forwards connections until its networks are gone.
+    if liveness.knows(node.id) {
+        silence < lease
+    } else {
+        // The manager that led before may have renewed leases for a while.
+        may_have_lease(node) && silence < lease + CONFIRMED_FOR
     }
 }
 

@@ -23,7 +23,7 @@ const LATENESS_FORGIVEN_ALL: Duration = Duration::from_secs(1);
 ///
 /// A leader whose own timer woke late (a stopped process, a busy machine) must not declare nodes
 /// down for its own lateness. So that lateness is subtracted from the silence of every node.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Liveness {
     /// The contact time that is assumed for nodes that have not been heard yet.
     started: LastContact,

@@ -8,13 +8,14 @@
 //! * `admission`: which machine gets the session, if several have a node's key.
 //! * [`assignments`]: which tasks a node must know, pure.
 //! * `backlog`: a session's reports, until the node's write budget allows them.
-//! * `gate`: the tasks whose stop request is held back.
+//! * [`gate`]: the tasks whose stop request is held back, pure; `gate_loop` runs it.
 //! * [`liveness`]: how long each node has been silent, pure.
 //! * `mass_silence`: whether so many nodes are silent that none is declared down, pure.
 //! * `outbox`: a session's unsent changes, coalesced per task.
 //! * `router`: follows the store and fills the outboxes of the nodes concerned.
+//! * [`watchdog`]: declares silent nodes down.
 //! * `writer`: puts everything that sessions report into as few entries as possible.
-//! * `leases`: who may still hold a lease, and whether this manager may renew one.
+//! * [`leases`]: who may still hold a lease, and whether this manager may renew one.
 //! * `session`: one node's stream; `prolongation`: its heartbeats while that stream is busy.
 //! * `term`: the state that all of these share during one leadership; `live`: its sessions and
 //!   heartbeats.
@@ -22,8 +23,9 @@
 mod admission;
 pub mod assignments;
 mod backlog;
-mod gate;
-mod leases;
+pub mod gate;
+mod gate_loop;
+pub mod leases;
 mod live;
 pub mod liveness;
 mod mass_silence;
@@ -32,17 +34,19 @@ mod prolongation;
 mod router;
 mod session;
 mod term;
-mod watchdog;
+pub mod watchdog;
 mod writer;
 
 #[cfg(test)]
 mod tests;
 
+pub use backlog::status_actions;
+
 use crate::context::Context;
 use crate::role_manager::manager_peers;
 use crate::runner;
 use futures_util::FutureExt as _;
-use gate::Gate;
+use gate_loop::SharedGate;
 use leases::LeaseBook;
 use live::Live;
 use liveness::Liveness;
@@ -104,7 +108,7 @@ impl Dispatcher {
         let term = Arc::new(Term {
             context: context.clone(),
             live,
-            gate: Gate::new(started),
+            gate: SharedGate::new(started),
             writer,
             roll_calls: 0.into(),
             revival: Notify::new(),
@@ -118,7 +122,7 @@ impl Dispatcher {
             () = watchdog::run(&term) => {}
             () = feeds.run(feed_watcher) => {}
             () = feeds.rotate_on_schedule(&*context.clock) => {}
-            () = gate::run(&term.gate, &term.context.store, &feeds, &term.live) => {}
+            () = gate_loop::run(&term.gate, &term.context.store, &feeds, &term.live) => {}
             () = cancel.cancelled() => {}
         }
         *self.0.term.lock() = None;

@@ -1,7 +1,7 @@
 //! Answers the heartbeats that a node sends beside its session, on the same conditions as those
 //! within it.
 
-use super::leases::Unanswered;
+use super::leases::{Unanswered, is_refused};
 use super::term::Term;
 use shoal_model::NodeId;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -24,7 +24,7 @@ pub(super) async fn answer(
     }
     let is_going_down = term.is_going_down(node_id);
     let state = term.context.store.view();
-    if is_going_down || state.node(node_id).is_none_or(|node| node.is_down()) {
+    if is_refused(&state, node_id, is_going_down) {
         term.revival.notify_one();
         return Err(refusal("the node still counts as down"));
     }

@@ -1,8 +1,7 @@
 //! Follows the store and notifies the affected sessions; the work per change does not grow with the
 //! number of nodes.
 
-use super::assignments::{node_concerned, standstill_concerned};
-use super::live::resend_drained;
+use super::assignments::standstill_concerned;
 use super::outbox::Outbox;
 use super::term::Term;
 use crate::role_manager::manager_peers;
@@ -18,7 +17,7 @@ use tokio::time::Instant;
 
 pub(super) async fn run(term: &Term, mut watcher: Watcher) {
     let state = term.context.store.view();
-    term.gate.look_at_all(&state, Instant::now());
+    term.gate.with(|gate| gate.look_at_all(&state, Instant::now()));
     let mut known = manager_peers(&state);
     while let Some(item) = watcher.next().await {
         match item {
@@ -32,7 +31,6 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     let mut filled: BTreeMap<NodeId, Arc<Outbox>> = BTreeMap::new();
     let state = term.context.store.view();
     let now = Instant::now();
-    let mut drained = Vec::new();
     let mut live = term.live.lock();
     let mut list_may_differ = false;
     for change in &batch.changes {
@@ -44,17 +42,8 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
             .for_each(|session| session.outbox.complete());
         match change.key {
             ObjectKey::Task(_) => {
-                let task = change.newest().and_then(Entity::as_task);
-                if let Some(task_id) = term.gate.observe(&state, change, now)
-                    && let Some(node_id) = task.and_then(|task| task.node_id)
-                {
-                    drained.push((node_id, task_id));
-                }
-                // The change of a task that the gate holds is sent later, when the gate releases
-                // it.
-                let held = task.is_some_and(|task| term.gate.holds(&state, task, now));
-                if !held
-                    && let Some((node_id, task_id)) = node_concerned(change)
+                if let Some((node_id, task_id)) =
+                    term.gate.with(|gate| gate.route(&state, change, now))
                     && let Some(session) = live.sessions.get(&node_id)
                 {
                     session.outbox.task_quietly(task_id);
@@ -100,7 +89,6 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     drop(live);
     // One entry is one message: an outbox is woken once, after all of its tasks are in.
     filled.values().for_each(|outbox| outbox.wake());
-    resend_drained(&term.live, &drained);
 }
 
 fn notify_node(outbox: &Outbox, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
@@ -136,7 +124,7 @@ fn trust_changed(change: &Change) -> bool {
 
 fn resync(term: &Term, known: &mut Vec<ManagerPeer>) {
     let state = term.context.store.view();
-    term.gate.look_at_all(&state, Instant::now());
+    term.gate.with(|gate| gate.look_at_all(&state, Instant::now()));
     *known = manager_peers(&state);
     for session in term.live.lock().sessions.values() {
         session.outbox.complete();

@@ -3,8 +3,8 @@
 use super::admission;
 use super::assignments;
 use super::backlog::Backlog;
-use super::gate;
-use super::leases::Unanswered;
+use super::gate_loop;
+use super::leases::{Renewal, SessionLease, Unanswered};
 use super::outbox::{Outbox, Pending};
 use super::term::Term;
 use super::writer::Report;
@@ -79,8 +79,7 @@ struct Active {
     sent_heartbeats: Option<Heartbeats>,
     /// Whether the node was last told to close the cloud's metadata service.
     sent_closed_metadata: bool,
-    /// The node counted as down at its last heartbeat, or else at its hello.
-    was_down: bool,
+    lease: SessionLease,
     /// The wait that the node has asked for with [`NodeMessage::AwaitDrained`].
     draining: Option<BoxFuture<'static, bool>>,
     unanswered: Unanswered,
@@ -119,6 +118,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
     }
     let (sender, receiver) = stream.split();
     let (id, outbox) = term.open(node_id, peer.addr.ip(), boot);
+    let is_going_down = term.is_going_down(node_id);
     let mut active = Active {
         node_id,
         id,
@@ -132,7 +132,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         trust: description.trust.clone(),
         sent_heartbeats: None,
         sent_closed_metadata: false,
-        was_down: term.is_going_down(node_id) || is_down(&term.context.store.view(), node_id),
+        lease: SessionLease::new(&term.context.store.view(), node_id, is_going_down),
         draining: None,
         unanswered: Unanswered::default(),
         term: Arc::clone(&term),
@@ -193,10 +193,6 @@ fn closes_cloud_metadata(state: &State) -> bool {
     state
         .cluster()
         .is_some_and(|cluster| cluster.spec.cloud_metadata == Some(CloudMetadata::Closed))
-}
-
-fn is_down(state: &State, node_id: NodeId) -> bool {
-    state.node(node_id).is_some_and(|node| node.is_down())
 }
 
 /// Every message of a node passes here before anything looks at it.
@@ -339,7 +335,7 @@ impl Active {
         if complete {
             self.send_complete(&state).await?;
         } else if !tasks.is_empty() {
-            let holds = |task: &Task| self.term.gate.holds(&state, task, Instant::now());
+            let holds = |task: &Task| self.term.holds(&state, task);
             let messages =
                 assignments::incremental(&state, self.node_id, tasks, self.sequence, &holds);
             self.send_assignments(messages).await?;
@@ -379,7 +375,7 @@ impl Active {
     }
 
     async fn send_complete(&mut self, state: &State) -> Result<(), SessionError> {
-        let holds = |task: &Task| self.term.gate.holds(state, task, Instant::now());
+        let holds = |task: &Task| self.term.holds(state, task);
         let messages = assignments::complete(state, self.node_id, self.sequence, &holds);
         self.send_assignments(messages).await
     }
@@ -435,7 +431,7 @@ impl Active {
             }
             NodeMessage::Resync => self.outbox.complete(),
             NodeMessage::AwaitDrained => {
-                self.draining = Some(gate::drained(&self.term.context, self.node_id));
+                self.draining = Some(gate_loop::drained(&self.term.context, self.node_id));
             }
             NodeMessage::Goodbye => {
                 self.goodbye();
@@ -458,17 +454,12 @@ impl Active {
         if state.node(self.node_id).is_some_and(|node| node.status.state != NodeState::Ready) {
             self.term.revival.notify_one();
         }
-        // While the store shows the node as down, the orchestrator may replace its fenced tasks at
-        // any moment. The node must learn of every such decision before a lease lets it start them
-        // again.
-        let is_down = is_going_down || is_down(&state, self.node_id);
-        if std::mem::replace(&mut self.was_down, is_down) && !is_down {
-            let holds = |task: &Task| self.term.gate.holds(&state, task, Instant::now());
-            let messages = assignments::complete(&state, self.node_id, self.sequence, &holds);
-            self.send_assignments(messages).await?;
+        let renewal = self.lease.heartbeat(&state, self.node_id, is_going_down);
+        if renewal == Renewal::AfterAssignments {
+            self.send_complete(&state).await?;
         }
         if let Some(sequence) = self.unanswered.take_confirmed(&*self.term.context.consensus)
-            && !is_down
+            && renewal != Renewal::Refused
         {
             self.send(&ManagerMessage::HeartbeatAck { sequence }).await?;
         }

@@ -1,13 +1,14 @@
 //! The state that the dispatcher's loops and sessions share while this manager leads.
 
-use super::gate::Gate;
+use super::gate_loop::SharedGate;
 use super::live::{Live, Session};
 use super::outbox::Outbox;
 use super::writer::{Receipt, Writer};
 use crate::context::Context;
 use parking_lot::Mutex;
 use shoal_model::id::BootId;
-use shoal_model::{NodeId, SessionId};
+use shoal_model::{NodeId, SessionId, Task};
+use shoal_store::State;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct Term {
     pub(super) context: Context,
     pub(super) live: Arc<Mutex<Live>>,
-    pub(super) gate: Gate,
+    pub(super) gate: SharedGate,
     pub(super) writer: Writer,
     /// How many roll calls were made.
     pub(super) roll_calls: AtomicU64,
@@ -86,6 +87,11 @@ impl Term {
     /// verdict. Ask this before taking a view, or a verdict that commits in between is in neither.
     pub(super) fn is_going_down(&self, node_id: NodeId) -> bool {
         self.live.lock().down_reports.get(&node_id).is_some_and(Receipt::is_pending)
+    }
+
+    /// Whether the drain gate holds the task's stop request back.
+    pub(super) fn holds(&self, state: &State, task: &Task) -> bool {
+        self.gate.with(|gate| gate.holds(state, task, Instant::now()))
     }
 
     /// Forgets a session unless a newer one has taken its place.

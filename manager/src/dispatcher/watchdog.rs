@@ -55,6 +55,14 @@ pub(super) async fn run(term: &Term) {
     }
 }
 
+/// The statuses that one check of all nodes writes, unless most nodes are silent. The nodes keep
+/// their stored addresses.
+pub fn verdicts(state: &State, liveness: &Liveness, now: Instant) -> Vec<StoreAction> {
+    let down_limit = state.heartbeats().down_limit;
+    let check = LivenessCheck { state, liveness, sessions: &BTreeMap::new(), now, down_limit };
+    check.verdicts(None, &mut BTreeMap::new())
+}
+
 /// Queues the verdicts, and notes which nodes they declare down. False: the queue is full.
 fn report(term: &Term, live: &mut Live, actions: Vec<StoreAction>) -> bool {
     let mut down = Vec::new();

@@ -19,7 +19,7 @@ use std::time::Duration;
 const PASS_GAP_MAX: Duration = FULL_PASS_PERIOD.saturating_add(Duration::from_secs(5));
 
 /// The leader's loop that creates and replaces the tasks of services.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Orchestrator {
     dirty: BTreeSet<ServiceId>,
     silence: Silence,

@@ -36,7 +36,7 @@ const UPDATE_EVIDENCE_MAX: usize = 2 + ATTEMPTS_PER_PLACE;
 const FAILURES_KEPT: usize = 5;
 
 /// The leader's loop that deletes old tasks and removed services.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Reaper {
     services: BTreeSet<ServiceId>,
     nodes: BTreeSet<NodeId>,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// When a loop first saw each node that is down. A new leader starts to count anew.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Silence(BTreeMap<NodeId, Duration>);
 
 impl Silence {

@@ -15,5 +15,6 @@ mod term;
 mod tests;
 
 pub(crate) use jobs::Jobs;
-pub(crate) use reconciler::{FULL_PASS_PERIOD, Reconciler, run};
+pub(crate) use reconciler::run;
+pub use reconciler::{FULL_PASS_PERIOD, Reconciler};
 pub(crate) use term::{once_reached, while_leading};

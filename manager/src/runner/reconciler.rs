@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 /// A full pass is made at least this often, in case a change was misjudged as irrelevant.
-pub(crate) const FULL_PASS_PERIOD: Duration = Duration::from_secs(30);
+pub const FULL_PASS_PERIOD: Duration = Duration::from_secs(30);
 
 /// From this number of tasks on, a full pass takes several milliseconds.
 const TASKS_IN_LONG_PASS: usize = 2_000;
@@ -30,9 +30,9 @@ const REFUSED_BATCHES_MAX: u32 = 3;
 
 /// A control loop's decisions. No method but [`Self::wakeup`] waits for anything.
 ///
-/// A loop with slow work starts it from [`Self::plan`] as [`super::Jobs`], and takes the results in
+/// A loop with slow work starts it from [`Self::plan`] as `Jobs`, and takes the results in
 /// [`Self::wakeup`].
-pub(crate) trait Reconciler: Send + 'static {
+pub trait Reconciler: Send + 'static {
     /// The loop's name in log lines.
     const NAME: &'static str;
 

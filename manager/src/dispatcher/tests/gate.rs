@@ -450,12 +450,12 @@ async fn nothing_on_a_lost_node_is_held() {
     let dispatcher = &setup.fixture.dispatcher;
     let term = dispatcher.0.term.lock().clone().unwrap();
     let state = setup.fixture.store.view();
-    assert!(term.gate.holds(&state, state.task(TASK).unwrap(), Instant::now()));
+    assert!(term.holds(&state, state.task(TASK).unwrap()));
     let status = NodeStatus { state: NodeState::Down, ..NodeStatus::default() };
     let lost = StoreAction::SetNodeStatus { node_id: NODE, status, description: None };
     setup.fixture.propose(vec![lost]).await;
     let state = setup.fixture.store.view();
-    assert!(!term.gate.holds(&state, state.task(TASK).unwrap(), Instant::now()));
+    assert!(!term.holds(&state, state.task(TASK).unwrap()));
 }
 
 #[tokio::test(start_paused = true)]
