@@ -260,7 +260,10 @@ impl<'a> PlaceTasks<'a> {
     }
 
     fn start(&self, inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) {
-        if task.desired == TaskState::Ready && !self.is_blocked(inputs, pass) {
+        // The predecessor of a global task is on the same node. If that is down, it blocks nothing,
+        // but it still runs when the node returns.
+        let is_present = inputs.down_nodes.of(task) == NodePresence::Present;
+        if task.desired == TaskState::Ready && !self.is_blocked(inputs, pass) && is_present {
             pass.actions
                 .push(StoreAction::SetDesired { task_id: task.id, desired: TaskState::Running });
         }

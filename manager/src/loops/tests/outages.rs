@@ -280,3 +280,19 @@ fn a_fenced_service_is_updated_stop_first_whatever_it_asks_for() {
          containers 2",
     );
 }
+
+#[test]
+fn a_global_task_does_not_start_beside_its_predecessor_when_their_node_returns() {
+    check(
+        "node a
+         service db global volume=data
+         stuck a
+         update db
+         cut a
+         wait 4
+         heal a
+         containers 1
+         unstuck a
+         = db.0@a/2",
+    );
+}
