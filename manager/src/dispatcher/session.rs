@@ -344,8 +344,9 @@ impl Active {
             if batch != HOLD_BATCH {
                 self.send(&ManagerMessage::StatusesAck { batch }).await?;
             } else if state.node(self.node_id).is_some_and(|node| {
-                node.hold_until.is_some() && node.status.state == NodeState::Ready && !is_going_down
-            }) {
+                node.hold_until.is_some() && node.status.state == NodeState::Ready
+            }) && self.prepare_lease(&state, is_going_down).await?
+            {
                 self.send(&ManagerMessage::Held).await?;
             }
         }
@@ -454,16 +455,27 @@ impl Active {
         if state.node(self.node_id).is_some_and(|node| node.status.state != NodeState::Ready) {
             self.term.revival.notify_one();
         }
-        let renewal = self.lease.heartbeat(&state, self.node_id, is_going_down);
-        if renewal == Renewal::AfterAssignments {
-            self.send_complete(&state).await?;
-        }
+        let is_granted = self.prepare_lease(&state, is_going_down).await?;
         if let Some(sequence) = self.unanswered.take_confirmed(&*self.term.context.consensus)
-            && renewal != Renewal::Refused
+            && is_granted
         {
             self.send(&ManagerMessage::HeartbeatAck { sequence }).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether the node may get a lease, after sending the assignments that must precede
+    /// it. Each message that grants a lease needs this.
+    async fn prepare_lease(
+        &mut self,
+        state: &State,
+        is_going_down: bool,
+    ) -> Result<bool, SessionError> {
+        let renewal = self.lease.heartbeat(state, self.node_id, is_going_down);
+        if renewal == Renewal::AfterAssignments {
+            self.send_complete(state).await?;
+        }
+        Ok(renewal != Renewal::Refused)
     }
 
     /// Hands the writer as much of the backlog as the node's budget allows.

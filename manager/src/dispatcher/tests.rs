@@ -480,6 +480,26 @@ async fn a_held_node_is_not_declared_down() {
     tokio::time::timeout(Duration::from_secs(5), wait).await.expect("the node ends its hold");
 }
 
+/// The answer to a hold is a lease, which would start the fenced tasks that were replaced.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_down_gets_all_assignments_before_its_hold_is_confirmed() {
+    let fixture = Fixture::new(1).await;
+    drop(fixture.session(NODE).await);
+    fixture.wait_for_state(NODE, NodeState::Down).await;
+    let (mut stream, _) = fixture.session(NODE).await;
+    fixture.wait_for_state(NODE, NodeState::Ready).await;
+    stream.send(&NodeMessage::Hold { duration_ms: 60_000 }).await.unwrap();
+    let mut is_synced = false;
+    loop {
+        match next(&mut stream).await {
+            ManagerMessage::Assignments(it) => is_synced |= it.kind == AssignmentsKind::Complete,
+            ManagerMessage::Held => break,
+            _ => {}
+        }
+    }
+    assert!(is_synced, "the node has a lease, and may not know of a replacement");
+}
+
 #[tokio::test(start_paused = true)]
 async fn goodbye_is_reported_at_once() {
     let fixture = Fixture::new(1).await;
