@@ -207,11 +207,18 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("shoal-portable", &["shoal-client"]),
     ("shoal-formats", &["shoal-model"]),
+    ("shoal-guarantees", &[]),
     ("shoal-cli", &["shoal-client", "shoal-host", "shoal-daemon", "shoal-runtime"]),
 ];
 /// Crates that may use all others.
-const ANYTHING: &[&str] =
-    &["shoal-tests", "shoal-benches", "shoal-xtask", "shoal-chaos", "shoal-playground"];
+const ANYTHING: &[&str] = &[
+    "shoal-tests",
+    "shoal-benches",
+    "shoal-xtask",
+    "shoal-chaos",
+    "shoal-checker",
+    "shoal-playground",
+];
 /// Nothing but the command line and the tests uses the playground.
 const PLAYGROUND_USERS: &[&str] = &["shoal-host", "shoal-tests", "shoal-chaos"];
 /// Crates without a clock, randomness, threads or I/O.

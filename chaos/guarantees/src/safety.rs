@@ -1,0 +1,135 @@
+//! The safety invariants. Each returns what is wrong, or `None` if its guarantee is kept.
+
+use crate::history::{History, Rotation, Stop};
+use crate::observation::{Mode, Observation, Phase, Process, Rollout};
+
+pub(crate) fn fenced_slot_runs_once(seen: &Observation) -> Option<String> {
+    seen.overlaps().next().filter(|_| seen.service.is_fenced).map(runs_twice)
+}
+
+pub(crate) fn volume_has_one_writer(seen: &Observation) -> Option<String> {
+    seen.overlaps().next().filter(|_| seen.service.has_volume).map(runs_twice)
+}
+
+pub(crate) fn job_runs_at_most_once(history: &History) -> Option<String> {
+    (history.service.job_runs > 1).then(|| "the job's program has started again".to_owned())
+}
+
+/// An overlap of two versions in a stop-first slot, and whether it follows a fault of either node.
+/// After such a fault, the managers have a moment to stop one of the two.
+pub(crate) fn stop_first_does_not_overlap(
+    seen: &Observation,
+    history: &History,
+) -> Option<(String, bool)> {
+    let had_fault = |process| history.of(process).is_some_and(|it| it.was_out_of_contact);
+    let is_due = |it: &Process| seen.has_leader && seen.is_connected(it) && !it.is_stopping();
+    let mut overlaps = seen.overlaps().filter(|_| !seen.service.starts_first());
+    overlaps.find_map(|(first, second)| {
+        let follows_fault = had_fault(first) || had_fault(second);
+        let counts = !follows_fault || (is_due(first) && is_due(second));
+        (first.version != second.version && counts)
+            .then(|| (runs_twice((first, second)), follows_fault))
+    })
+}
+
+/// A task that was given up, and still serves although its node is back. The managers have a moment
+/// to stop it.
+pub(crate) fn given_up_task_stops(seen: &Observation, history: &History) -> Option<String> {
+    let (process, _) = history.processes.iter().find(|(process, history)| {
+        history.rotation == Rotation::GivenUp
+            && process.serves()
+            && seen.has_leader
+            && seen.is_connected(process)
+            && !seen.is_declared_down(process)
+    })?;
+    Some(format!("{process} was given up, and runs on although its node is back"))
+}
+
+/// A program that is still starting accepts no connection, whatever is sent to its task.
+pub(crate) fn connections_drain_before_stop(stop: &Stop<'_>) -> Option<String> {
+    let accepts = stop.process.gets_connections && stop.history.phase != Phase::Starting;
+    (accepts && stop.history.rotation != Rotation::GivenUp)
+        .then(|| format!("{} is stopped while a node sends it new connections", stop.process))
+}
+
+pub(crate) fn open_requests_finish(stop: &Stop<'_>) -> Option<String> {
+    (stop.process.has_open_request && !stop.history.was_declared_down)
+        .then(|| format!("{} is stopped while it has an open request", stop.process))
+}
+
+pub(crate) fn no_needless_stop(stop: &Stop<'_>) -> Option<String> {
+    (stop.empties_slot && !stop.history.was_unwanted && !stop.history.lacks_replacement)
+        .then(|| format!("{} is stopped, although it serves and is wanted", stop.process))
+}
+
+pub(crate) fn planned_work_keeps_capacity(seen: &Observation, stop: &Stop<'_>) -> Option<String> {
+    if !stop.empties_slot || stop.history.lacks_replacement {
+        return None;
+    }
+    let (process, others) = (stop.process, stop.other_emptied_slots);
+    if seen.service.starts_first() {
+        return Some(format!("{process} is stopped before a replacement serves"));
+    }
+    (seen.service.parallelism > 0 && others >= seen.service.parallelism)
+        .then(|| format!("{process} is stopped while {others} other slots wait for a replacement"))
+}
+
+/// A stop-first update must stop its first slots to try the new version, so the guarantee needs
+/// more replicas than that.
+pub(crate) fn bad_version_spares_last_good_task(
+    seen: &Observation,
+    history: &History,
+    stop: &Stop<'_>,
+) -> Option<String> {
+    let service = &seen.service;
+    let replicas = seen.attainable().min(history.service.peak_capacity);
+    let can_spare =
+        service.parallelism > 0 && (service.starts_first() || replicas > service.parallelism);
+    let is_last = stop.process.version.is_good()
+        && stop.history.phase == Phase::Serving
+        && stop.history.rotation != Rotation::Never
+        && !seen.processes.iter().any(Process::serves_good_version);
+    let is_by_update = seen.wanted() > 0
+        && !stop.is_surplus
+        && seen.node_of(stop.process).is_some_and(|node| node.is_eligible)
+        && !history.service.has_lost_good_task;
+    (!service.version.is_good() && can_spare && is_last && is_by_update)
+        .then(|| format!("{} was the last good task, and is stopped", stop.process))
+}
+
+pub(crate) fn group_keeps_quorum(stop: &Stop<'_>) -> Option<String> {
+    (stop.empties_slot && stop.history.exceeds_budget)
+        .then(|| format!("{} is stopped while another member is unavailable", stop.process))
+}
+
+/// Judges the moment at which an update is reported as complete.
+pub(crate) fn reported_outcome_is_true(
+    seen: &Observation,
+    history: &History,
+    rollout_before: Option<Rollout>,
+) -> Option<String> {
+    let service = &seen.service;
+    let is_news = rollout_before.is_some_and(|before| before != Rollout::Completed);
+    if service.rollout != Rollout::Completed || !is_news || service.mode == Mode::Job {
+        return None;
+    }
+    let number = service.version.number;
+    // The managers can't know at once that a task has died with its node.
+    let is_loss_unknown =
+        history.service.has_lost_good_task && !seen.nodes.iter().any(|it| it.is_declared_down);
+    let outdated = history.processes.iter().find(|(process, history)| {
+        process.version != service.version && process.is_in_rotation && !history.was_out_of_contact
+    });
+    let why = match outdated {
+        Some((process, _)) => format!("{process} is still in rotation"),
+        None if history.service.is_version_untried || seen.wanted() == 0 => return None,
+        None if !service.version.is_good() => "that version does not work".to_owned(),
+        None if history.service.has_version_served || is_loss_unknown => return None,
+        None => "that version has not served".to_owned(),
+    };
+    Some(format!("the change to version {number} is reported as complete, but {why}"))
+}
+
+fn runs_twice((first, second): (&Process, &Process)) -> String {
+    format!("{first} runs beside {second}")
+}
