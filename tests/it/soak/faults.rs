@@ -264,15 +264,19 @@ fn busy_threads() -> Arc<()> {
 
 async fn heal(test: &mut TestCluster) {
     for index in 0..hosts(test).len() {
-        let host = &hosts(test)[index];
-        let name = host.name.clone();
-        // A child of the daemon may have become a shim just as it was frozen.
-        signal(&processes(host, ALL_ROLES), Signal::SIGCONT);
-        test.cluster().switch.set_cable(&name, true).await.unwrap();
-        if host.init_pid.is_none() {
-            test.cluster_mut().reboot(&name).await.unwrap();
-        } else if host.daemon_pid.is_none() {
-            test.cluster_mut().restart_daemon(&name).await.unwrap();
-        }
+        heal_host(test, &hosts(test)[index].name.clone()).await;
+    }
+}
+
+/// Ends whatever fault a host has.
+pub(super) async fn heal_host(test: &mut TestCluster, name: &str) {
+    let host = test.cluster().host(name).unwrap();
+    // A child of the daemon may have become a shim just as it was frozen.
+    signal(&processes(host, ALL_ROLES), Signal::SIGCONT);
+    test.cluster().switch.set_cable(name, true).await.unwrap();
+    if host.init_pid.is_none() {
+        test.cluster_mut().reboot(name).await.unwrap();
+    } else if host.daemon_pid.is_none() {
+        test.cluster_mut().restart_daemon(name).await.unwrap();
     }
 }
