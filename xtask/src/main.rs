@@ -56,6 +56,8 @@ usage: cargo xtask COMMAND
                    repeat one run of the simulation
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
+  rollouts [ROUNDS] [SEED]
+                   updates, drains and node removals under random faults on five hosts; a round takes about 30 s
   endurance [MINUTES] [RELEASES]
                    releases and requests on three hosts, for two hours by default; fails if memory, descriptors or disks grow
   upgrade [COMMIT] five hosts under load go on to a made-up next version; with COMMIT, also from it to this checkout
@@ -238,6 +240,7 @@ fn main() -> ExitCode {
         ["fast", filters @ ..] => fast(filters),
         ["escape"] => test(&Tests::named(&["escape::"])),
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
+        ["rollouts", numbers @ ..] if numbers.len() <= 2 => rollouts(numbers),
         ["endurance", numbers @ ..] if numbers.len() <= 2 => endurance(numbers),
         ["simulate", "seed", seed] => simulate::repeat(seed),
         ["simulate", minutes] => simulate::search(minutes),
@@ -444,12 +447,16 @@ fn soak(numbers: &[&str]) -> Result<()> {
     lasting_test("soak::root_", &["SHOAL_SOAK_MINUTES", "SHOAL_SOAK_SEED"], numbers)
 }
 
+fn rollouts(numbers: &[&str]) -> Result<()> {
+    lasting_test("soak::rollouts::", &["SHOAL_ROLLOUT_ROUNDS", "SHOAL_ROLLOUT_SEED"], numbers)
+}
+
 fn endurance(numbers: &[&str]) -> Result<()> {
     let variables = ["SHOAL_ENDURANCE_MINUTES", "SHOAL_ENDURANCE_RELEASES"];
     lasting_test("endurance::root_hours_", &variables, numbers)
 }
 
-/// Runs an ignored test that takes its length and other numbers from these variables.
+/// Runs a test that takes its length and other numbers from these variables.
 fn lasting_test(name: &str, variables: &[&str], numbers: &[&str]) -> Result<()> {
     if let Some(bad) = numbers.iter().find(|number| number.parse::<u64>().is_err()) {
         bail!("`{bad}` is not a whole number: `cargo xtask` shows the usage");

@@ -11,6 +11,7 @@ mod faults;
 mod harm;
 mod histories;
 mod processes;
+mod rollouts;
 mod writers;
 
 use crate::harness::flow;

@@ -9,6 +9,7 @@
 //! flow connect ADDR PORT COUNT PARALLEL    connection after connection; COUNT 0: until told to end
 //! flow syscall NUMBER [ARG…]               one raw system call; prints its result, or the negative errno
 //! flow ledger PORT DIR                     a database that appends lines to a file in DIR
+//! flow release PORT                        a server that starts and stops slowly, and may be broken
 //! ```
 //! Clients end when their standard input does, and then say on standard output in JSON what they
 //! saw.
@@ -16,6 +17,7 @@
 mod connect;
 mod http;
 mod ledger;
+mod release;
 mod report;
 mod serve;
 mod tcp;
@@ -49,6 +51,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["serve", port] => serve::run(port.parse()?),
         ["http", port] => http::run(port.parse()?),
         ["ledger", port, dir] => ledger::run(port.parse()?, dir.as_ref()),
+        ["release", port] => release::run(port.parse()?),
         ["tcp", to, port] => tcp::run(place(to, port)?, &until_input_ends()),
         ["udp", to, port] => udp::run(place(to, port)?, &until_input_ends()),
         ["connect", to, port, count, parallel] => {

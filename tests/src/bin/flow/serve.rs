@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// SIGTERM has come.
-static STOPPING: AtomicBool = AtomicBool::new(false);
+pub(crate) static STOPPING: AtomicBool = AtomicBool::new(false);
 /// Connections that echo.
 static FLOWS: AtomicUsize = AtomicUsize::new(0);
 
@@ -54,7 +54,8 @@ fn identity(client: SocketAddr) -> String {
     format!("{} {} {state}\n", name.trim(), client.ip().to_canonical())
 }
 
-fn accept(listener: &TcpListener) {
+/// Serves each connection on a thread of its own.
+pub(crate) fn accept(listener: &TcpListener) {
     loop {
         match listener.accept() {
             Ok((stream, client)) => {
