@@ -11,7 +11,7 @@ use shoal_transport::{CallError, Expect, call};
 use std::time::Duration;
 
 /// Longest wait for an answer.
-const DEADLINE: Duration = Duration::from_secs(2);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(2);
 
 /// Time between two attempts, or two looks at the cluster.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -29,12 +29,23 @@ impl Api {
 
     /// Sends a request once, to any manager.
     pub(crate) async fn ask<R: Request>(&mut self, request: R) -> Result<R::Response, CallError> {
-        let request: ControlRequest = request.into();
         let managers = self.world.wanted_managers();
-        let manager = addr(managers[self.random.random_range(0..managers.len())]);
+        let manager = managers[self.random.random_range(0..managers.len())];
+        self.ask_manager(manager, request, DEADLINE).await
+    }
+
+    /// Sends a request once, to the manager on this node.
+    pub(crate) async fn ask_manager<R: Request>(
+        &self,
+        number: u64,
+        request: R,
+        deadline: Duration,
+    ) -> Result<R::Response, CallError> {
+        let request: ControlRequest = request.into();
+        let manager = addr(number);
         let link = SimulatedLink(self.world.clone());
         let frame =
-            call(&link, manager, Expect::AnyManager, Method::Control, &request, DEADLINE).await?;
+            call(&link, manager, Expect::AnyManager, Method::Control, &request, deadline).await?;
         Response::from_frames(vec![frame]).map_err(|err| {
             self.world.trace().violation(format!("{request:?}: {err}"));
             CallError::Remote(err)

@@ -75,20 +75,13 @@ impl Watch {
             fenced_slots_run_once(world);
             self.volumes.look_at_containers(world);
         }
-        for number in 1..=CANDIDATES {
+        for number in world.candidates() {
             self.look_at_store(world, number, now);
         }
         self.volumes.write(world, now);
         self.note_leases(world, now);
         for (number, machine) in world.machines() {
-            let applied = machine.overlay.state();
-            let version = applied.version.0;
-            if self.applied.insert(number, version) != Some(version)
-                && let Some(state) = self.states.get(&version)
-            {
-                routes::check_applied(world, number, &applied, state);
-                entrance::check_applied(world, number, &applied, state);
-            }
+            self.look_at_networks(world, number);
             for (task, ending) in machine.engine.take_stops() {
                 if ending == Ending::Stop {
                     self.drained_before_it_stops(world, number, task, now);
@@ -101,7 +94,34 @@ impl Watch {
         self.judge_unexplained_ends(world);
     }
 
-    fn newest_version(&self) -> u64 {
+    /// Like [`Self::look`], for a run that judges its tasks by the guarantees. It only checks that
+    /// the stores are consistent, and that the nodes' networks follow them.
+    pub(crate) fn look_at_consistency(&mut self, world: &World, now: Duration) {
+        for number in world.candidates() {
+            self.look_at_store(world, number, now);
+        }
+        for (number, _) in world.machines() {
+            self.look_at_networks(world, number);
+        }
+    }
+
+    fn look_at_networks(&mut self, world: &World, number: u64) {
+        let applied = world.machine(number).overlay.state();
+        let version = applied.version.0;
+        if self.applied.insert(number, version) != Some(version)
+            && let Some(state) = self.states.get(&version)
+        {
+            routes::check_applied(world, number, &applied, state);
+            entrance::check_applied(world, number, &applied, state);
+        }
+    }
+
+    /// The newest state that any manager has had.
+    pub(crate) fn newest_state(&self) -> Option<Arc<State>> {
+        self.states.values().next_back().cloned()
+    }
+
+    pub(crate) fn newest_version(&self) -> u64 {
         self.states.last_key_value().map_or(0, |(version, _)| *version)
     }
 
@@ -274,12 +294,12 @@ impl Watch {
 }
 
 /// The length of a lease, less what may pass between two looks.
-fn lease() -> Duration {
+pub(crate) fn lease() -> Duration {
     Duration::from_millis(ClusterSpec::default().lease_ms).saturating_sub(STEP_MAX)
 }
 
 /// When the lease ends that the agent of node `number` knows of.
-fn lease_end(world: &World, number: u64) -> Option<Duration> {
+pub(crate) fn lease_end(world: &World, number: u64) -> Option<Duration> {
     let grant = world.agent(number)?.lease()?;
     Some(Duration::from_nanos(grant.asked_at_ns) + lease())
 }
@@ -398,10 +418,11 @@ fn unsettled_members(world: &World, state: &State) -> Vec<String> {
 }
 
 /// Nodes whose networks don't match the store.
-fn outdated_networks(world: &World, state: &State) -> Vec<String> {
+pub(crate) fn outdated_networks(world: &World, state: &State) -> Vec<String> {
     let mut outdated = Vec::new();
     for (number, machine) in world.machines() {
-        let Some(node_id) = world.node_id(number) else { continue };
+        let is_removed = world.with_plan(|plan| plan.removed.contains(&number));
+        let Some(node_id) = world.node_id(number).filter(|_| !is_removed) else { continue };
         let in_force = machine.overlay.state();
         let mut wanted = netfeed::view(state, node_id);
         // A node hears of a version only if something in it concerns it.

@@ -12,9 +12,7 @@ use shoal_model::control::request::{
 use shoal_model::network::{NetworkAttachment, NetworkSpec};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::schedule::{Overlap, Schedule};
-use shoal_model::spec::{
-    EndpointMode, Job, OnPartition, PortConfig, Protocol, PublishMode, UpdateOrder,
-};
+use shoal_model::spec::{EndpointMode, Job, OnPartition, UpdateOrder};
 use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, Service, ServiceId, ServiceMode, ServiceSpec};
 use shoal_transport::CallError;
@@ -203,15 +201,7 @@ impl Client {
         if number.is_multiple_of(6) {
             spec.endpoint.mode = EndpointMode::DnsRoundRobin;
         } else if number % 4 == 1 {
-            spec.endpoint.ports.push(PortConfig {
-                name: String::new(),
-                protocol: Protocol::Tcp,
-                target: 80,
-                published: 0,
-                mode: PublishMode::Ingress,
-                addrs: Vec::new(),
-                allow: Vec::new(),
-            });
+            spec.endpoint.ports.push(specs::published_port());
         }
         if number % 5 == 4 {
             spec.task.placement.constraints.push(format!("node.hostname!={}", host(LEAVER)));

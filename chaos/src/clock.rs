@@ -1,5 +1,6 @@
 //! Time and ids from the simulation.
 
+use crate::hosts;
 use shoal_agent::AgentClock;
 use shoal_model::Timestamp;
 use shoal_rules::IdSource;
@@ -50,8 +51,9 @@ impl SimulatedClock {
     }
 }
 
-fn elapsed() -> Duration {
-    turmoil::sim_elapsed().unwrap_or_default()
+/// The simulated time on the host that is running.
+pub(crate) fn elapsed() -> Duration {
+    turmoil::sim_elapsed().or_else(hosts::elapsed).unwrap_or_default()
 }
 
 impl WallClock for SimulatedClock {

@@ -3,7 +3,7 @@
 
 use crate::disk::MemoryDisk;
 use crate::milestone::Milestone;
-use crate::world::{CANDIDATES, World};
+use crate::world::World;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use shoal_model::{NodeRole, RaftNodeId};
@@ -65,7 +65,7 @@ fn last_segment(disk: &MemoryDisk, log: &Path) -> PathBuf {
 pub(crate) fn settled_voters(world: &World) -> Option<Vec<Victim>> {
     let state = world.newest()?;
     let mut voters = Vec::new();
-    for number in 1..=CANDIDATES {
+    for number in world.candidates() {
         let node = state.node(world.node_id(number)?)?;
         let role = world.wanted_role(number);
         if node.spec.role != role {

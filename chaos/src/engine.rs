@@ -5,6 +5,8 @@
 //! the daemon lives or not. It does not outlive its machine.
 
 use crate::Trace;
+use crate::clock::elapsed;
+use crate::program::Execution;
 use crate::volume_disk::{Content, LocalVolume, VolumeDisk};
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -51,6 +53,8 @@ pub struct Container {
     /// Must not run without a lease.
     pub fenced: bool,
     pub phase: ContainerPhase,
+    /// `None`: the program serves from its start on, and takes a random time to stop.
+    pub(crate) execution: Option<Execution>,
     /// The names of the volumes that it mounts.
     volumes: Vec<String>,
     /// Whether the container may write to any of its volumes.
@@ -81,6 +85,11 @@ impl Container {
     pub fn is_running(&self) -> bool {
         matches!(self.phase, ContainerPhase::Running(_))
     }
+
+    /// Whether fencing has sent the stop signal.
+    pub(crate) fn is_being_fenced(&self) -> bool {
+        self.deadline.is_some_and(|deadline| deadline.signal_at.is_none())
+    }
 }
 
 #[derive(Debug, Default)]
@@ -90,7 +99,7 @@ struct State {
     reboots: u64,
     /// Tasks whose running container was stopped or removed since [`FakeEngine::take_stops`].
     stops: Vec<(TaskId, Ending)>,
-    /// Counts starts and ends.
+    /// Counts starts and ends, and the changes of each [`Execution`].
     changes: u64,
     /// How many containers of each service have started.
     starts: BTreeMap<ServiceId, u64>,
@@ -179,7 +188,7 @@ impl FakeEngine {
         })
     }
 
-    /// Counts how often a container has started or ended.
+    /// Counts how often a container has started or ended, or its program has changed its state.
     pub fn changes(&self) -> u64 {
         self.state.borrow().changes
     }
@@ -221,6 +230,48 @@ impl FakeEngine {
         };
         self.interrupt(overdue, &Exit { fenced: true, ..exit(137) }, "fenced");
         signalled
+    }
+
+    /// Lets the programs with an [`Execution`] do what is due: serve, turn unhealthy or exit.
+    pub(crate) fn run_programs(&self, now: Duration) {
+        let mut exits = Vec::new();
+        self.state.send_if_modified(|state| {
+            let before = state.changes;
+            for (id, one) in &mut state.containers {
+                let (ContainerPhase::Running(running), Some(execution)) =
+                    (&mut one.phase, &mut one.execution)
+                else {
+                    continue;
+                };
+                if execution.advance(now) {
+                    running.health = execution.health();
+                    state.changes += 1;
+                    self.trace
+                        .note(format_args!("node{} {} is {execution}", self.node, one.task_id));
+                }
+                exits.extend(execution.exit_code(now).map(|code| (*id, code)));
+            }
+            state.changes != before
+        });
+        for (id, code) in exits {
+            self.end(id, exit(code), "exited");
+        }
+    }
+
+    /// The running programs answer nothing until this time.
+    pub(crate) fn hang(&self, until: Duration) {
+        self.state.send_modify(|state| {
+            let running = state.containers.values_mut().filter(|one| one.is_running());
+            running.filter_map(|one| one.execution.as_mut()).for_each(|it| it.hang(until));
+        });
+    }
+
+    /// Sends the stop signal to a program with an [`Execution`]. False: the container has none.
+    fn signal(&self, id: ContainerId) -> bool {
+        self.state.send_if_modified(|state| {
+            let execution = state.containers.get_mut(&id).and_then(|one| one.execution.as_mut());
+            execution.map(|execution| execution.signal(elapsed())).is_some()
+        })
     }
 
     /// The machine lost its power.
@@ -324,8 +375,7 @@ fn exit(exit_code: i32) -> Exit {
 }
 
 fn boottime_ns() -> u64 {
-    let elapsed = turmoil::sim_elapsed().unwrap_or_default();
-    u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
+    u64::try_from(elapsed().as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[async_trait]
@@ -373,6 +423,7 @@ impl TaskRuntime for FakeEngine {
                 slot: task.slot,
                 fenced,
                 phase: ContainerPhase::Created,
+                execution: Execution::of(task),
                 writes: volumes.iter().any(|name| task.spec.writes(name)),
                 volumes,
                 deadline: deadline.map(Deadline::new),
@@ -387,7 +438,7 @@ impl TaskRuntime for FakeEngine {
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
         self.spend(START_MS).await;
         self.get(id, |one| self.check_gates(one))??;
-        let running = Running::unchecked(7);
+        let mut running = Running::unchecked(7);
         self.state.send_modify(|state| {
             let Some(one) = state.containers.get_mut(&id) else {
                 return;
@@ -396,6 +447,10 @@ impl TaskRuntime for FakeEngine {
             if one.deadline.is_some_and(|at| at.kill_at <= boottime_ns()) {
                 one.phase = ContainerPhase::Exited(Exit { fenced: true, ..exit(137) });
                 return;
+            }
+            if let Some(execution) = &mut one.execution {
+                execution.start(elapsed());
+                running.health = execution.health();
             }
             one.phase = ContainerPhase::Running(running.clone());
             state.changes += 1;
@@ -409,30 +464,39 @@ impl TaskRuntime for FakeEngine {
     async fn changed(
         &self,
         id: ContainerId,
-        _: Health,
+        known: Health,
         _: Option<MemoryKill>,
     ) -> Result<ContainerChange, RuntimeError> {
         let mut follow = self.state.subscribe();
-        let ended = |state: &State| {
+        let has_changed = |state: &State| {
             let phase = state.containers.get(&id).map(|one| &one.phase);
-            !matches!(phase, Some(ContainerPhase::Running(_)))
+            !matches!(phase, Some(ContainerPhase::Running(running)) if running.health == known)
         };
-        if follow.wait_for(ended).await.is_err() {
+        if follow.wait_for(has_changed).await.is_err() {
             return Err(missing(id));
         }
         match self.get(id, |one| one.phase.clone())? {
             ContainerPhase::Exited(exit) => Ok(ContainerChange::Exited(exit)),
-            ContainerPhase::Created | ContainerPhase::Running(_) => Err(missing(id)),
+            ContainerPhase::Running(running) => Ok(ContainerChange::Health(running.health)),
+            ContainerPhase::Created => Err(missing(id)),
         }
     }
 
-    /// A program listens from its start on.
-    async fn probe(&self, _: ContainerId, _: ProbeKind, _: &Check, _: Duration) -> Finding {
-        Finding::Passed
+    async fn probe(&self, id: ContainerId, _: ProbeKind, _: &Check, _: Duration) -> Finding {
+        match self.get(id, |one| one.execution) {
+            Ok(Some(execution)) if !execution.answers() => Finding::Failed("no answer".to_owned()),
+            _ => Finding::Passed,
+        }
     }
 
     async fn stop(&self, id: ContainerId) -> Result<(), RuntimeError> {
-        if self.note_stop(id, Ending::Stop) {
+        if !self.note_stop(id, Ending::Stop) {
+            return Ok(());
+        }
+        if self.signal(id) {
+            let runs = |state: &State| state.containers.get(&id).is_some_and(Container::is_running);
+            self.state.subscribe().wait_for(|state| !runs(state)).await.map_err(|_| missing(id))?;
+        } else {
             self.spend(STOP_MS).await;
             self.end(id, exit(143), "stopped");
         }

@@ -1,4 +1,4 @@
-//! Deterministic simulation: three managers and ten agents in one process, from one seed.
+//! Deterministic simulation: a whole cluster in one process, from one seed.
 //!
 //! The nodes' lifecycle, managers and agents are the real ones, and so are keys, certificates and
 //! their files. The fakes are the seams: the disks of Raft and the agent ([`MemoryDisk`],
@@ -7,14 +7,17 @@
 //! nodes' part in operations on volumes is simulated too, by the rules of
 //! [`shoal_volumes::orders`]. Nothing here starts a thread or asks the machine for the time.
 //!
-//! * [`simulate`]: one run: seeded faults, then healing, then a check that everything has
-//!   recovered.
+//! * [`small`]: short schedules of operations and faults on a small cluster, judged by the
+//!   guarantees. They run on `hosts` and `wires`, because turmoil can't pause a host, and their
+//!   containers run a `program`.
+//! * [`simulate`]: the large scenario on ten nodes: seeded faults, then healing, then a check that
+//!   everything has recovered.
 //! * [`simulate_console`]: machines are cloned, and their disks are put back to snapshots.
 //! * [`simulate_days`]: a year without faults, in which nothing may grow or expire.
 //! * [`simulate_wrong_clocks`]: releases during which clocks jump by a day.
 //! * [`World`]: the state that outlives a crash, and outside observations of it.
 //! * [`checks`]: conditions that must hold at every instant, or at the end.
-//! * [`Milestone`]: what every run must reach.
+//! * [`Milestone`]: what every large run must reach.
 //!
 //! `client` changes services and their routes, and `operator` changes nodes. `stacks`,
 //! `rebalancing`, `entrance` and `volumes` each have the users and the checks for their part, and
@@ -32,6 +35,7 @@ mod disk;
 mod engine;
 mod entrance;
 mod faults;
+mod hosts;
 mod ledger;
 mod machine;
 mod milestone;
@@ -39,15 +43,18 @@ mod network;
 mod node;
 mod operator;
 mod overlay;
+mod program;
 mod rebalancing;
 mod register;
 mod routes;
 mod simulation;
+pub mod small;
 mod specs;
 mod stacks;
 mod trace;
 mod volume_disk;
 mod volumes;
+mod wires;
 mod world;
 mod year;
 

@@ -1,6 +1,8 @@
-//! Streams over turmoil's TCP. There is no TLS: a peer's certificate is looked up by its host, and
-//! its dates are not checked.
+//! Streams over turmoil's TCP, or over [`crate::wires`] on hosts that can be paused. There is no
+//! TLS: a peer's certificate is looked up by its host, and its dates are not checked.
 
+use crate::hosts;
+use crate::wires::{self, Halves};
 use crate::world::{World, host};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -13,6 +15,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 use turmoil::net::{TcpListener, TcpStream};
 
@@ -43,12 +46,11 @@ impl Connector for SimulatedLink {
                 found: Box::new(found),
             });
         }
-        let stream = tokio::time::timeout(CONNECT_LIMIT, TcpStream::connect(addr))
+        let (read, write) = tokio::time::timeout(CONNECT_LIMIT, connect(addr))
             .await
             .map_err(|_| TransportError::TimedOut { addr, limit: CONNECT_LIMIT })?
             .map_err(failed)?;
-        let (read, write) = stream.into_split();
-        Ok(RpcStream::caller(Box::new(read), Box::new(write), method))
+        Ok(RpcStream::caller(read, write, method))
     }
 }
 
@@ -77,12 +79,57 @@ impl SimulatedLink {
 
 /// The control port of a node.
 pub(crate) fn addr(number: u64) -> SocketAddr {
-    SocketAddr::new(turmoil::lookup(host(number)), CONTROL_PORT)
+    let ip =
+        if turmoil::in_simulation() { turmoil::lookup(host(number)) } else { wires::ip(number) };
+    SocketAddr::new(ip, CONTROL_PORT)
 }
 
 /// The number of the machine with this address.
 pub(crate) fn node_at(addr: SocketAddr) -> Option<u64> {
+    if !turmoil::in_simulation() {
+        return wires::node_at(addr.ip());
+    }
     turmoil::reverse_lookup(addr.ip())?.strip_prefix("node")?.parse().ok()
+}
+
+fn halves(stream: TcpStream) -> Halves {
+    let (read, write) = stream.into_split();
+    (Box::new(read), Box::new(write))
+}
+
+async fn connect(addr: SocketAddr) -> io::Result<Halves> {
+    let Some((wires, own)) = hosts::current() else {
+        return TcpStream::connect(addr).await.map(halves);
+    };
+    Ok(wires.connect(own, node_at(addr).ok_or(io::ErrorKind::HostUnreachable)?).await)
+}
+
+/// The control port of the host that is running.
+enum Listener {
+    Turmoil(TcpListener),
+    Wires(UnboundedReceiver<(Halves, u64)>),
+}
+
+impl Listener {
+    async fn bind() -> io::Result<Self> {
+        if let Some((wires, own)) = hosts::current() {
+            return Ok(Self::Wires(wires.listen(own)));
+        }
+        let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+        TcpListener::bind((any, CONTROL_PORT)).await.map(Self::Turmoil)
+    }
+
+    async fn accept(&mut self) -> io::Result<(Halves, SocketAddr)> {
+        match self {
+            Self::Turmoil(listener) => {
+                listener.accept().await.map(|(stream, addr)| (halves(stream), addr))
+            }
+            Self::Wires(streams) => {
+                let (stream, from) = streams.recv().await.ok_or(io::ErrorKind::AddrInUse)?;
+                Ok((stream, addr(from)))
+            }
+        }
+    }
 }
 
 /// Serves the streams of this host until it crashes or the future is dropped. There is no bulk
@@ -96,8 +143,7 @@ pub(crate) async fn serve(
     handler: Arc<dyn RpcHandler>,
     take_data: impl Fn(RpcStream) -> BoxFuture<'static, ()> + Clone + Send + Sync + 'static,
 ) -> io::Result<()> {
-    let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-    let listener = TcpListener::bind((any, CONTROL_PORT)).await?;
+    let mut listener = Listener::bind().await?;
     let mut streams = JoinSet::new();
     loop {
         tokio::select! {
@@ -117,11 +163,10 @@ pub(crate) async fn serve(
 async fn serve_stream(
     handler: Arc<dyn RpcHandler>,
     take_data: impl Fn(RpcStream) -> BoxFuture<'static, ()>,
-    stream: TcpStream,
+    (read, write): Halves,
     peer: Peer,
 ) {
-    let (read, write) = stream.into_split();
-    let Ok((method, stream)) = RpcStream::accept(Box::new(read), Box::new(write)).await else {
+    let Ok((method, stream)) = RpcStream::accept(read, write).await else {
         return;
     };
     if matches!(method, Method::VolumeFiles | Method::VolumeSnapshot) {

@@ -35,7 +35,11 @@ pub(crate) async fn run(world: World, number: u64) -> Result<(), Box<dyn Error>>
 
 /// Runs one daemon from its start to its shutdown. Returns whether it was told to restart.
 /// `founding` has the settings with which the first node makes the cluster.
-pub(crate) async fn run_daemon(world: &World, number: u64, founding: fn() -> InitOptions) -> bool {
+pub(crate) async fn run_daemon(
+    world: &World,
+    number: u64,
+    founding: impl Fn() -> InitOptions,
+) -> bool {
     let machine = world.machine(number);
     world.trace().note(format_args!("node{number} starts"));
     let options = NodeOptions {
@@ -62,7 +66,12 @@ pub(crate) async fn run_daemon(world: &World, number: u64, founding: fn() -> Ini
 }
 
 /// Returns when the daemon needs a restart: a manager stays stopped after a failed sync.
-async fn administer(world: &World, number: u64, daemon: &Lifecycle, founding: fn() -> InitOptions) {
+async fn administer(
+    world: &World,
+    number: u64,
+    daemon: &Lifecycle,
+    founding: impl Fn() -> InitOptions,
+) {
     let now = world.machine(number).clock.now();
     if let Some(old) = world.identity(number).filter(|old| renewal::due(old, 1.0) < now) {
         world.with_plan(|plan| plan.overdue.insert(old.certificate_der().to_vec()));
@@ -84,7 +93,9 @@ async fn administer(world: &World, number: u64, daemon: &Lifecycle, founding: fn
                 note("leave", daemon.leave(false).await);
             }
         } else if world.identity(number).is_some() && number != LEAVER {
-            world.trace().violation(format!("node{number} has lost its membership"));
+            if !world.with_plan(|plan| plan.removed.contains(&number)) {
+                world.trace().violation(format!("node{number} has lost its membership"));
+            }
         } else if number == 1 {
             note("init", daemon.init(founding()).await.map(drop));
         } else if let Some(options) = invitation(world, number) {
@@ -107,7 +118,8 @@ async fn administer(world: &World, number: u64, daemon: &Lifecycle, founding: fn
     }
 }
 
-fn founding() -> InitOptions {
+/// The settings of a cluster that gets faults.
+pub(crate) fn founding() -> InitOptions {
     let spec = ClusterSpec {
         snapshot_interval_entries: SNAPSHOT_INTERVAL_ENTRIES,
         node_cert_expiry_s: CERTIFICATE_LIFE.as_secs(),

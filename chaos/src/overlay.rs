@@ -3,6 +3,7 @@
 //!
 //! The applied state outlives the daemon, as rules in a kernel do. It does not outlive the machine.
 
+use crate::clock::elapsed;
 use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
@@ -10,6 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use shoal_agent::{NetworkSink, SinkError};
 use shoal_model::netstate::{EndpointId, NetState};
 use shoal_model::{TaskId, Version};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +27,16 @@ struct Kernel {
     /// The daemon lives and has a lease.
     live: bool,
     key_rotations: u64,
+    /// When the last request ends that the node's proxy has sent to each task.
+    requests: BTreeMap<TaskId, Duration>,
     random: StdRng,
+}
+
+impl Kernel {
+    fn is_in_rotation(&self, task: TaskId) -> bool {
+        let endpoint = self.state.endpoints.get(&EndpointId::Task(task));
+        endpoint.is_some_and(|endpoint| endpoint.in_rotation)
+    }
 }
 
 /// Clones share it.
@@ -39,6 +50,7 @@ impl FakeOverlay {
             state: Arc::default(),
             live: false,
             key_rotations: 0,
+            requests: BTreeMap::new(),
             random: StdRng::seed_from_u64(seed),
         })))
     }
@@ -61,8 +73,15 @@ impl FakeOverlay {
     /// is alive and has a lease.
     pub fn sends_to(&self, task: TaskId) -> bool {
         let kernel = self.lock();
-        let endpoint = kernel.state.endpoints.get(&EndpointId::Task(task));
-        kernel.live && endpoint.is_some_and(|endpoint| endpoint.in_rotation)
+        kernel.live && kernel.is_in_rotation(task)
+    }
+
+    /// Gives access to the requests of the node's proxy: when the last one to each task ends.
+    pub(crate) fn with_requests<T>(
+        &self,
+        act: impl FnOnce(&mut BTreeMap<TaskId, Duration>) -> T,
+    ) -> T {
+        act(&mut self.lock().requests)
     }
 
     /// The daemon does not live any more.
@@ -94,6 +113,12 @@ impl NetworkSink for FakeOverlay {
         let version = state.version;
         self.lock().state = state;
         Ok(version)
+    }
+
+    async fn draining(&self) -> Option<BTreeSet<TaskId>> {
+        let (kernel, now) = (self.lock(), elapsed());
+        let open = kernel.requests.iter().filter(|(_, end)| now < **end).map(|(task, _)| *task);
+        Some(open.filter(|task| !kernel.is_in_rotation(*task)).collect())
     }
 
     async fn confirmed(&self, _: Version) {}

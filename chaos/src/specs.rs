@@ -1,7 +1,7 @@
 //! Parts of the services that the simulated users make.
 
 use shoal_model::route::{RouteOptions, RouteSpec, RouteTls};
-use shoal_model::spec::{Mount, MountKind};
+use shoal_model::spec::{Mount, MountKind, PortConfig, Protocol, PublishMode};
 use shoal_model::{ServiceMode, ServiceSpec};
 use std::collections::BTreeMap;
 
@@ -26,6 +26,19 @@ pub(crate) fn volume_mount(name: String) -> Mount {
         },
         target: "/data".to_owned(),
         read_only: false,
+    }
+}
+
+/// A port on every node, whose number the managers choose.
+pub(crate) const fn published_port() -> PortConfig {
+    PortConfig {
+        name: String::new(),
+        protocol: Protocol::Tcp,
+        target: 80,
+        published: 0,
+        mode: PublishMode::Ingress,
+        addrs: Vec::new(),
+        allow: Vec::new(),
     }
 }
 

@@ -70,6 +70,8 @@ pub(crate) struct Plan {
     pub(crate) damaged: Option<(u64, RaftNodeId)>,
     /// The machine that runs beside its original, and that nobody has chosen.
     pub(crate) unchosen_clone: Option<u64>,
+    /// The nodes that the user removes for good.
+    pub(crate) removed: BTreeSet<u64>,
     /// Nodes that must leave, and then be removed from the store.
     pub(crate) leaving: BTreeSet<NodeId>,
     /// Certificates that were due for renewal when their daemon started.
@@ -104,6 +106,8 @@ struct Known {
 #[derive(Debug, Clone)]
 pub struct World {
     seed: u64,
+    /// Nodes 1 to this one can be managers.
+    candidates: u64,
     trace: Trace,
     machines: Arc<BTreeMap<u64, Machine>>,
     known: Arc<Mutex<Known>>,
@@ -118,6 +122,17 @@ pub(crate) fn host(number: u64) -> String {
 impl World {
     /// A world in which everything follows from `seed`. The nodes' data roots are in `folder`.
     pub fn new(seed: u64, trace: Trace, folder: &Path) -> Self {
+        Self::sized(seed, trace, folder, CANDIDATES, NODES)
+    }
+
+    /// A world with this many nodes, of which the first `candidates` can be managers.
+    pub(crate) fn sized(
+        seed: u64,
+        trace: Trace,
+        folder: &Path,
+        candidates: u64,
+        nodes: u64,
+    ) -> Self {
         let machine = |number: u64| Machine {
             data_root: folder.join(host(number)),
             disk: MemoryDisk::default(),
@@ -130,7 +145,8 @@ impl World {
         };
         Self {
             seed,
-            machines: Arc::new((1..=NODES).map(|number| (number, machine(number))).collect()),
+            candidates,
+            machines: Arc::new((1..=nodes).map(|number| (number, machine(number))).collect()),
             trace,
             known: Arc::default(),
             ledger: Arc::default(),
@@ -167,10 +183,15 @@ impl World {
         act(&mut self.lock().plan)
     }
 
+    /// The nodes that can be managers.
+    pub(crate) fn candidates(&self) -> impl Iterator<Item = u64> + use<> {
+        1..=self.candidates
+    }
+
     /// The nodes that should be managers.
     pub(crate) fn wanted_managers(&self) -> Vec<u64> {
         let worker = self.lock().plan.demoted.unwrap_or(CANDIDATES);
-        (1..=CANDIDATES).filter(|number| *number != worker).collect()
+        self.candidates().filter(|number| *number != worker).collect()
     }
 
     pub(crate) fn wanted_role(&self, number: u64) -> NodeRole {
@@ -304,7 +325,7 @@ impl World {
 
     /// The manager that believes to lead in the highest term.
     pub fn leader(&self) -> Option<u64> {
-        let leading = (1..=CANDIDATES).filter_map(|number| match self.leadership(number)? {
+        let leading = self.candidates().filter_map(|number| match self.leadership(number)? {
             Leadership::Leader { term } => Some((term, number)),
             Leadership::Follower { .. } | Leadership::Stopped { .. } => None,
         });
@@ -313,7 +334,7 @@ impl World {
 
     /// The newest state of all running managers.
     pub fn newest(&self) -> Option<Arc<State>> {
-        let states = (1..=CANDIDATES).filter_map(|number| self.state(number));
+        let states = self.candidates().filter_map(|number| self.state(number));
         states.max_by_key(|state| state.version())
     }
 
