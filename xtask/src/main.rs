@@ -51,9 +51,15 @@ usage: cargo xtask COMMAND
                    the scenes of tests/it/clients/scenes with today's Docker client, Compose and libraries (needs Go, or
                    ready programs in the variables that docs/contributing/lanes.md names)
   escape           attack the container boundary (docs/explanations/security.md); also part of `ci`
-  simulate MINUTES run the simulation with new seeds for MINUTES, on all cores
+  simulate MINUTES search new small schedules of the simulation for MINUTES, on all cores
+  simulate replay SEED|FILE
+                   repeat one small schedule
+  simulate shrink SEED|FILE GUARANTEE
+                   simplify a schedule for as long as it violates GUARANTEE, and save it
+  simulate large MINUTES
+                   run the large scenario with new seeds for MINUTES, on all cores
   simulate seed SEED
-                   repeat one run of the simulation
+                   repeat one run of the large scenario
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
   rollouts [ROUNDS] [SEED]
@@ -242,8 +248,7 @@ fn main() -> ExitCode {
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
         ["rollouts", numbers @ ..] if numbers.len() <= 2 => rollouts(numbers),
         ["endurance", numbers @ ..] if numbers.len() <= 2 => endurance(numbers),
-        ["simulate", "seed", seed] => simulate::repeat(seed),
-        ["simulate", minutes] => simulate::search(minutes),
+        ["simulate", arguments @ ..] => simulate::simulate(arguments),
         ["upgrade"] => upgrade(None),
         ["upgrade", commit] => upgrade(Some(commit)),
         ["stacks", shoal, dir] => stacks::measure(shoal, dir),

@@ -3,24 +3,48 @@
 use crate::commands::{cargo, run};
 use anyhow::{Result, bail};
 
+/// Runs `cargo xtask simulate` with these arguments.
+pub(crate) fn simulate(arguments: &[&str]) -> Result<()> {
+    match *arguments {
+        ["seed", seed] if seed.parse::<u64>().is_ok() => {
+            run_test("one_seed", &[("SHOAL_SEED", seed)])
+        }
+        ["seed", seed] => {
+            bail!("`{seed}` is not a seed: use the whole number that a failed run has printed")
+        }
+        ["replay", name] => run_test("one_schedule", &[("SHOAL_SCHEDULE", &schedule(name)?)]),
+        ["shrink", name, guarantee] => run_test(
+            "one_schedule_is_shrunk",
+            &[("SHOAL_SCHEDULE", &schedule(name)?), ("SHOAL_GUARANTEE", guarantee)],
+        ),
+        ["large", minutes] => search("new_seeds_find_nothing", minutes),
+        [minutes] => search("new_schedules_find_nothing", minutes),
+        _ => bail!("`simulate` does not take these arguments: run `cargo xtask` to see its forms"),
+    }
+}
+
 /// Begins new seeds for `minutes`, on all cores, and fails if any of them fails.
-pub(crate) fn search(minutes: &str) -> Result<()> {
+fn search(test: &str, minutes: &str) -> Result<()> {
     let Ok(1..) = minutes.parse::<u16>() else {
         bail!("`{minutes}` is not a number of minutes: use `cargo xtask simulate MINUTES`");
     };
-    run_test("new_seeds_find_nothing", "SHOAL_MINUTES", minutes)
+    run_test(test, &[("SHOAL_MINUTES", minutes)])
 }
 
-/// Repeats the run of one seed.
-pub(crate) fn repeat(seed: &str) -> Result<()> {
-    if seed.parse::<u64>().is_err() {
-        bail!("`{seed}` is not a seed: use the whole number that a failed run has printed");
+/// A seed, or the absolute path of a file, because the test runs in another directory.
+fn schedule(name: &str) -> Result<String> {
+    if name.parse::<u64>().is_ok() {
+        return Ok(name.to_owned());
     }
-    run_test("one_seed", "SHOAL_SEED", seed)
+    let Ok(path) = std::fs::canonicalize(name) else {
+        bail!("`{name}` is neither a seed nor a file: use one that a failed search has printed");
+    };
+    Ok(path.display().to_string())
 }
 
-/// Uses the build of the tests, so that a search after a change starts at once.
-fn run_test(name: &str, variable: &str, value: &str) -> Result<()> {
-    let mut test = cargo(&["test", "--workspace", "--test", "simulation", "--"]);
-    run(test.args(["--exact", name, "--ignored", "--nocapture"]).env(variable, value))
+/// Uses the profile `search`, which is optimised and keeps all assertions.
+fn run_test(name: &str, variables: &[(&str, &str)]) -> Result<()> {
+    let mut test = cargo(&["test", "--profile", "search", "-p", "shoal-chaos"]);
+    test.args(["--test", "simulation", "--", "--exact", name, "--ignored", "--nocapture"]);
+    run(test.envs(variables.iter().copied()))
 }

@@ -1,21 +1,23 @@
 //! Runs of the simulation.
 //!
-//! CI repeats [`SEEDS`], and `cargo xtask simulate MINUTES` draws new ones. `cargo xtask simulate
-//! seed SEED` repeats one run: with `SHOAL_TRACE=1` it prints each event, and with
-//! `SHOAL_LOG=debug` the logs of all nodes.
+//! CI runs a fixed range of small schedules, those in `chaos/schedules`, and one large seed.
+//! `cargo xtask simulate` runs the ignored tests, which search, shrink and repeat. A repeated run
+//! prints each event with `SHOAL_TRACE=1`, and the logs of all nodes with `SHOAL_LOG=debug`.
 
 #![expect(clippy::unwrap_used, reason = "a test ends at what it did not expect")]
 
 mod entropy;
+mod schedules;
 mod seeds;
 
+use shoal_chaos::small::{self, Schedule};
 use shoal_chaos::{Failure, Trace, simulate, simulate_console};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
 
-/// The seeds that CI runs, however long they take. A seed that has found a fault joins them.
+/// The large seeds that have found a bug. CI runs the first, and the long suite the others.
 const SEEDS: &[u64] = &[
     // A node got its name back, and that barred a database from its data.
     1000,
@@ -44,7 +46,7 @@ fn one_seed() {
     let seed = number("SHOAL_SEED").expect("SHOAL_SEED is set");
     let summary = run(move |trace| {
         let summary = simulate(seed, trace.clone())?;
-        // CI has a test of its own for the console, and so spares its fixed seeds that time.
+        // The console has a test of its own, so the fixed seeds are spared that time.
         if !SEEDS.contains(&seed) && seed != SEED_TWICE {
             simulate_console(seed, trace)?;
         }
@@ -54,28 +56,71 @@ fn one_seed() {
 }
 
 #[test]
-#[ignore = "needs a length: `cargo xtask simulate MINUTES`"]
+#[ignore = "needs a length: `cargo xtask simulate large MINUTES`"]
 fn new_seeds_find_nothing() {
-    let length = Duration::from_mins(number("SHOAL_MINUTES").expect("SHOAL_MINUTES is set"));
-    // This process has no randomness, so the clock gives the first seed.
-    let first = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
-    let begun = Instant::now();
-    let cores = thread::available_parallelism().unwrap().get();
-    seeds::check_all((first..).take_while(|_| begun.elapsed() < length), cores);
+    seeds::check_all(new_seeds(), cores());
+}
+
+#[test]
+#[ignore = "needs a length: `cargo xtask simulate MINUTES`"]
+fn new_schedules_find_nothing() {
+    let findings = schedules::search(new_seeds(), number("SHOAL_CORES").unwrap_or_else(cores));
+    findings.shrink_failures();
+    findings.check();
+}
+
+#[test]
+#[ignore = "needs a schedule: `cargo xtask simulate replay SEED|FILE`"]
+fn one_schedule() {
+    let schedule = schedules::named();
+    print!("{schedule}");
+    let report = run_schedule(schedule.clone());
+    println!("{report}");
+    assert_eq!(schedules::judge(&schedule, &report), None);
+}
+
+#[test]
+#[ignore = "needs a schedule: `cargo xtask simulate shrink SEED|FILE GUARANTEE`"]
+fn one_schedule_is_shrunk() {
+    let (schedule, rule) = (schedules::named(), std::env::var("SHOAL_GUARANTEE").unwrap());
+    let report = schedules::run(&schedule);
+    let breach = report.breaches.iter().find(|breach| breach.rule == rule);
+    schedules::shrink_and_save(schedule, breach.expect("the schedule violates that guarantee"));
+}
+
+/// The process that [`schedules::run`] starts.
+#[test]
+#[ignore = "a part of `cargo xtask simulate`, and of the tests that run schedules"]
+fn child_process() {
+    let schedule = std::io::read_to_string(std::io::stdin()).unwrap().parse().unwrap();
+    println!("{}{}", schedules::REPORT, serde_json::json!(run_schedule(schedule)));
 }
 
 mod ci {
-    use super::{SEED_TWICE, SEEDS, number, run, seeds};
+    use super::{SEEDS, number, run, schedules, seeds};
+    use shoal_chaos::small::draw;
     use shoal_chaos::{simulate_console, simulate_wrong_clocks};
 
     #[test]
-    fn nothing_is_lost_and_everything_converges_after_faults() {
-        seeds::check_all(SEEDS.iter().copied(), 2);
+    fn small_schedules_reach_every_feature_and_break_no_guarantee() {
+        schedules::search(0..80, 2).check();
     }
 
     #[test]
-    fn one_seed_twice_is_the_same_run() {
-        assert_eq!(seeds::run(SEED_TWICE).unwrap(), seeds::run(SEED_TWICE).unwrap());
+    fn saved_schedules_have_their_expected_results() {
+        schedules::check_saved();
+    }
+
+    #[test]
+    fn one_schedule_twice_is_the_same_run() {
+        let first = schedules::run(&draw(1));
+        assert!(first.simulated_ms > 0, "{first}");
+        assert_eq!(first, schedules::run(&draw(1)));
+    }
+
+    #[test]
+    fn nothing_is_lost_and_everything_converges_after_faults() {
+        seeds::check_all(SEEDS[..1].iter().copied(), 1);
     }
 
     #[test]
@@ -93,8 +138,18 @@ mod ci {
 }
 
 mod long {
-    use super::{number, run};
+    use super::{SEED_TWICE, SEEDS, number, run, seeds};
     use shoal_chaos::simulate_days;
+
+    #[test]
+    fn large_seeds_that_have_found_a_bug_pass() {
+        seeds::check_all(SEEDS[1..].iter().copied(), 2);
+    }
+
+    #[test]
+    fn one_large_seed_twice_is_the_same_run() {
+        assert_eq!(seeds::run(SEED_TWICE).unwrap(), seeds::run(SEED_TWICE).unwrap());
+    }
 
     #[test]
     fn in_a_year_nothing_grows_expires_or_restarts() {
@@ -108,6 +163,29 @@ mod long {
 fn number<T: std::str::FromStr>(variable: &str) -> Option<T> {
     let text = std::env::var(variable).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} is not a number: `{text}`")))
+}
+
+/// Yields seeds that no run has had, for `SHOAL_MINUTES`. `SHOAL_SEED` sets the first one.
+fn new_seeds() -> impl Iterator<Item = u64> + Send {
+    let length = Duration::from_mins(number("SHOAL_MINUTES").expect("SHOAL_MINUTES is set"));
+    // This process has no randomness, so the clock gives the first seed.
+    let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    let begun = Instant::now();
+    (number("SHOAL_SEED").unwrap_or(now)..).take_while(move |_| begun.elapsed() < length)
+}
+
+fn cores() -> usize {
+    thread::available_parallelism().unwrap().get()
+}
+
+/// A panic in any task ends the process, as it ends a real daemon.
+fn run_schedule(schedule: Schedule) -> small::Report {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print(panic);
+        std::process::exit(101);
+    }));
+    run(move |trace| Ok(small::run(&schedule, trace)))
 }
 
 /// Runs on its own thread, because a thread seeds the order of its hash maps only once.

@@ -1,4 +1,4 @@
-//! Runs seeds, each in a process of its own, so that nothing of one run reaches another.
+//! Runs large seeds, each in a process of its own, so that nothing of one run reaches another.
 
 use parking_lot::Mutex;
 use std::process::Command;
@@ -10,38 +10,28 @@ const CPU_SECONDS_MAX: u32 = 900;
 
 /// Runs the seeds, so many at a time, and prints each result. Fails at the end if any has failed.
 pub(crate) fn check_all(seeds: impl Iterator<Item = u64> + Send, at_a_time: usize) {
-    let seeds = Mutex::new(seeds);
-    let next = || seeds.lock().next();
     let (passed, failed) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
-    thread::scope(|scope| {
-        for _ in 0..at_a_time {
-            scope.spawn(|| {
-                while let Some(seed) = next() {
-                    let (list, text) = match run(seed) {
-                        Ok(summary) => (&passed, summary),
-                        Err(output) => (&failed, output),
-                    };
-                    println!("{text}");
-                    list.lock().push(seed);
-                }
-            });
-        }
+    for_each(seeds, at_a_time, |seed| {
+        let (list, text) = match run(seed) {
+            Ok(summary) => (&passed, summary),
+            Err(output) => (&failed, output),
+        };
+        println!("{text}");
+        list.lock().push(seed);
     });
     let (passed, failed) = (passed.into_inner(), failed.into_inner());
     println!("{} of {} seeds passed", passed.len(), passed.len() + failed.len());
     assert!(
         failed.is_empty(),
         "seeds {failed:?} failed. `cargo xtask simulate seed SEED` repeats one. \
-         Once it is mended, add it to `SEEDS` in chaos/tests/simulation/main.rs"
+         Once it is fixed, add it to `SEEDS` in chaos/tests/simulation/main.rs"
     );
     assert!(!passed.is_empty(), "no seed was run");
 }
 
 /// Returns the line with the run's summary, or all of its output if it has failed.
 pub(crate) fn run(seed: u64) -> Result<String, String> {
-    let mut command = Command::new("prlimit");
-    command.arg(format!("--cpu={CPU_SECONDS_MAX}")).arg(std::env::current_exe().unwrap());
-    command.args(["--exact", "one_seed", "--ignored", "--nocapture"]);
+    let mut command = child("one_seed");
     let output = command.env("SHOAL_SEED", seed.to_string()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     // With only one thread, the test harness begins the same line with the test's name.
@@ -53,4 +43,27 @@ pub(crate) fn run(seed: u64) -> Result<String, String> {
             Err(format!("seed {seed} ended with {}{text}{errors}", output.status))
         }
     }
+}
+
+/// Calls `act` for each item, on so many threads.
+pub(crate) fn for_each<T>(
+    items: impl Iterator<Item = T> + Send,
+    threads: usize,
+    act: impl Fn(T) + Sync,
+) {
+    let items = Mutex::new(items);
+    let next = || items.lock().next();
+    thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| std::iter::from_fn(next).for_each(&act));
+        }
+    });
+}
+
+/// The command that runs one ignored test of this program, with a limit on its CPU time.
+pub(crate) fn child(test: &str) -> Command {
+    let mut command = Command::new("prlimit");
+    command.arg(format!("--cpu={CPU_SECONDS_MAX}")).arg(std::env::current_exe().unwrap());
+    command.args(["--exact", test, "--ignored", "--nocapture"]);
+    command
 }
