@@ -17,7 +17,7 @@ jobs:
       fail-fast: false
       matrix:
         # c900aa98 and c8fa9f85 are 0.1.0 and 0.2.0, from which every version upgrades.
-        lane: [ci, long, clients, soak, endurance, upgrade c900aa98, upgrade c8fa9f85, simulate 60, guest, cross, fuzz 5, mutants 240]
+        lane: [ci, long, clients, soak, endurance, upgrade c900aa98, upgrade c8fa9f85, model-check, simulate 60, rollouts 100, guest, cross, fuzz 5, mutants 240]
     container:
       image: rust:1-bookworm
       options: --privileged --cgroupns=host --init

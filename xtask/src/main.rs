@@ -51,6 +51,9 @@ usage: cargo xtask COMMAND
                    the scenes of tests/it/clients/scenes with today's Docker client, Compose and libraries (needs Go, or
                    ready programs in the variables that docs/contributing/lanes.md names)
   escape           attack the container boundary (docs/explanations/security.md); also part of `ci`
+  model-check      visit every state of updates and failover in a small cluster, for under 30 minutes on two cores
+  model-check CONFIGURATION [DISTURBANCE…]
+                   only one configuration; with disturbances, print the shortest counterexamples
   simulate MINUTES search new small schedules of the simulation for MINUTES, on all cores
   simulate replay SEED|FILE
                    repeat one small schedule
@@ -225,6 +228,7 @@ const FAST: &[&str] = &[
     "shoal-dockerfile",
     "shoal-traefik",
     "shoal-formats",
+    "shoal-guarantees",
     "shoal-scheduler",
     "shoal-transport",
     "shoal-store",
@@ -248,6 +252,7 @@ fn main() -> ExitCode {
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
         ["rollouts", numbers @ ..] if numbers.len() <= 2 => rollouts(numbers),
         ["endurance", numbers @ ..] if numbers.len() <= 2 => endurance(numbers),
+        ["model-check", arguments @ ..] => simulate::model_check(arguments),
         ["simulate", arguments @ ..] => simulate::simulate(arguments),
         ["upgrade"] => upgrade(None),
         ["upgrade", commit] => upgrade(Some(commit)),

@@ -1,7 +1,18 @@
-//! Runs the simulation of `chaos` with seeds that CI does not have.
+//! Runs the searches of `chaos` that are too long for CI: the model checker and the simulation.
 
-use crate::commands::{cargo, run};
+use crate::commands::{cargo, example, run};
 use anyhow::{Result, bail};
+use std::process::Command;
+
+/// Builds with the profile that is optimised and keeps all assertions. Both packages are always
+/// selected, so that their dependencies get the same features and are compiled once.
+const BUILD: [&str; 6] = ["--profile", "search", "-p", "shoal-chaos", "-p", "shoal-checker"];
+
+/// Runs `cargo xtask model-check` with these arguments.
+pub(crate) fn model_check(arguments: &[&str]) -> Result<()> {
+    run(cargo(&["build"]).args(BUILD).args(["--bin", "model-check"]))?;
+    run(Command::new(example("", "search")?.with_file_name("model-check")).args(arguments))
+}
 
 /// Runs `cargo xtask simulate` with these arguments.
 pub(crate) fn simulate(arguments: &[&str]) -> Result<()> {
@@ -42,9 +53,9 @@ fn schedule(name: &str) -> Result<String> {
     Ok(path.display().to_string())
 }
 
-/// Uses the profile `search`, which is optimised and keeps all assertions.
 fn run_test(name: &str, variables: &[(&str, &str)]) -> Result<()> {
-    let mut test = cargo(&["test", "--profile", "search", "-p", "shoal-chaos"]);
+    let mut test = cargo(&["test"]);
+    test.args(BUILD);
     test.args(["--test", "simulation", "--", "--exact", name, "--ignored", "--nocapture"]);
     run(test.envs(variables.iter().copied()))
 }
