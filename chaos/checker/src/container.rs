@@ -62,7 +62,7 @@ pub(crate) struct Program {
     pub(crate) phase: Phase,
     /// When it begins to serve.
     pub(crate) serves_at: Option<u64>,
-    /// When it exits by itself, and with which code.
+    /// When it exits without a signal, and with which code.
     pub(crate) exits_at: Option<(u64, i32)>,
     /// When the daemon kills it, because its grace period is over.
     pub(crate) killed_at: Option<u64>,

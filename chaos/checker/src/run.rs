@@ -64,7 +64,7 @@ impl World {
         world
     }
 
-    /// The steps that the cluster can take by itself. There is always one.
+    /// The steps that the cluster takes automatically. There is always one.
     pub(crate) fn steps(&mut self) -> Vec<Step> {
         self.plan();
         let steps = Vec::from_iter(self.system_steps().into_iter().map(Step::System));

@@ -1,4 +1,4 @@
-//! The steps that the cluster takes by itself.
+//! The steps that the cluster takes automatically.
 
 use crate::container::Request;
 use crate::leader::{Dispatcher, Loop, Session};

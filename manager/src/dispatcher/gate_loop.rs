@@ -41,7 +41,7 @@ impl SharedGate {
 }
 
 /// Waits until every node with a live lease routes by the stored statuses of the tasks of
-/// `node_id`. That node stops them by itself, because its machine shuts down. Returns false if that
+/// `node_id`. That node stops them unasked, because its machine shuts down. Returns false if that
 /// was not confirmed. Open requests get what is left of the same time, whatever their drain timeout
 /// is.
 pub(super) fn drained(context: &Context, node_id: NodeId) -> BoxFuture<'static, bool> {
