@@ -14,8 +14,11 @@ pub const V0_2: u32 = 9;
 /// The level of all that is new between 0.2.0 and 0.3.0.
 pub const V0_3: u32 = 10;
 
+/// The level of all that is new between 0.3.0 and 0.4.0.
+pub const V0_4: u32 = 11;
+
 /// The newest level that this binary supports.
-pub const FEATURE_LEVEL: u32 = V0_3;
+pub const FEATURE_LEVEL: u32 = V0_4;
 
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";
