@@ -161,14 +161,16 @@ impl NetRecord {
             Self::Service(service) => {
                 let blocks = |port: &PortConfig| port.addrs.len() + port.allow.len();
                 let networks = service.networks.iter();
-                let ports = service.ports.iter();
+                let ports = service.served_ports();
                 let ports = ports.map(|port| blocks(port) * size_of::<IpNet>() + REST_BYTES);
                 let networks = networks.map(|network| names(&network.aliases) + REST_BYTES);
                 networks.chain(ports).sum::<usize>() + service.stack.len()
             }
             Self::Endpoint(endpoint) => {
                 let endpoints = endpoint.endpoints.iter();
-                endpoints.map(|endpoint| names(&endpoint.aliases) + REST_BYTES).sum()
+                let ports = endpoint.targets.as_ref().map_or(0, |targets| targets.ports.len());
+                endpoints.map(|endpoint| names(&endpoint.aliases) + REST_BYTES).sum::<usize>()
+                    + ports * size_of::<(Protocol, u16, u16)>()
             }
         };
         long + REST_BYTES
@@ -250,10 +252,21 @@ pub struct NetService {
     pub vips: Vec<ServiceVip>,
     /// Ports published on every node, with their numbers.
     pub ports: Vec<PortConfig>,
+    /// Ports that only the service's older tasks publish. They lead to the tasks that name them in
+    /// [`NetEndpoint::targets`].
+    #[serde(default, with = "Added::<11, 100>")]
+    pub former_ports: Vec<PortConfig>,
     /// A node's behaviour when it has no managers.
     pub on_partition: OnPartition,
     /// The value of its [`STACK_LABEL`]; empty if it belongs to no stack.
     pub stack: String,
+}
+
+impl NetService {
+    /// The ports that nodes serve for it: those of its spec, and its former ones.
+    pub fn served_ports(&self) -> impl Iterator<Item = &PortConfig> {
+        self.ports.iter().chain(&self.former_ports)
+    }
 }
 
 impl Indexed for NetService {
@@ -265,7 +278,7 @@ impl Indexed for NetService {
     }
 
     fn keys(&self) -> impl Iterator<Item = (Protocol, u16)> {
-        self.ports.iter().map(|port| (port.protocol, port.published))
+        self.served_ports().map(|port| (port.protocol, port.published))
     }
 }
 
@@ -304,6 +317,19 @@ pub struct NetEndpoint {
     /// addresses, but knows none of its connections.
     #[serde(default, with = "Added::<10, 501>")]
     pub last_exit_at: Option<crate::Timestamp>,
+    /// Set if the task's ports or networks differ from its service's, as they do during an update.
+    /// Without it, the task takes all of [`NetService::ports`].
+    #[serde(default, with = "Added::<11, 101>")]
+    pub targets: Option<TaskTargets>,
+}
+
+/// Where published ports lead in one task, by that task's own spec.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskTargets {
+    /// At most one address of each family.
+    pub addresses: Vec<IpAddr>,
+    /// The port in the container, for each protocol and published port.
+    pub ports: BTreeMap<(Protocol, u16), u16>,
 }
 
 impl Indexed for NetEndpoint {

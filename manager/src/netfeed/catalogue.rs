@@ -16,11 +16,11 @@
 
 use super::count::count;
 use super::ingress::{self, Targets};
+use super::ports::FormerPorts;
 use super::records::{has_ingress, is_named_by_node, record};
 use shoal_model::command::ObjectKey;
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord, NetState};
 use shoal_model::node::FULL_MESH_LABEL;
-use shoal_model::service::Canary;
 use shoal_model::{NetworkId, Node, NodeId, NodeState, ServiceId};
 use shoal_rules::task::is_lost;
 use shoal_store::{Change, Entity, State};
@@ -85,6 +85,7 @@ pub struct Catalogue {
     /// The nodes that run a proxy.
     proxies: BTreeSet<NodeId>,
     targets: Targets,
+    former_ports: FormerPorts,
 }
 
 impl Catalogue {
@@ -148,6 +149,7 @@ impl Catalogue {
     /// Brings the records of `dirty`, and those that depend on them, in line with `state`.
     pub fn update(&mut self, state: &State, mut dirty: BTreeSet<NetKey>) -> Differences {
         let mut differences = Differences::default();
+        self.former_ports.follow(state, &mut dirty);
         // Endpoints decide which nodes and leases stand behind published ports, leases decide which
         // peers need a node's record: so each kind comes after those that it follows from.
         for rank in 0..=2 {
@@ -169,8 +171,14 @@ impl Catalogue {
         differences: &mut Differences,
     ) {
         let mut record = self.targets.need(state, key).then(|| record(state, key)).flatten();
-        if let Some(NetRecord::Routed(routed)) = &mut record {
-            routed.ports = Some(self.targets.ports(state, routed));
+        match &mut record {
+            Some(NetRecord::Routed(routed)) => {
+                routed.ports = Some(self.targets.ports(state, routed));
+            }
+            Some(NetRecord::Service(service)) => {
+                service.former_ports = self.former_ports.served(state, service.id);
+            }
+            _ => {}
         }
         let topics = match &record {
             Some(record) => self.topics_of(state, record),
@@ -236,13 +244,14 @@ impl Catalogue {
                 .iter()
                 .map(|network| Topic::Network(network.network_id))
                 .chain(service.vips.iter().map(|vip| Topic::Network(vip.network_id)))
-                .chain(ingress(!service.ports.is_empty()))
+                .chain(ingress(service.served_ports().next().is_some()))
                 .collect(),
             NetRecord::Endpoint(endpoint) => {
-                let behind_ports = endpoint
-                    .service
-                    .and_then(|(id, _)| state.service(id))
-                    .is_some_and(|service| has_ingress(service));
+                let behind_ports = endpoint.targets.is_some()
+                    || endpoint
+                        .service
+                        .and_then(|(id, _)| state.service(id))
+                        .is_some_and(|service| has_ingress(service));
                 networks_of(endpoint).map(Topic::Network).chain(ingress(behind_ports)).collect()
             }
         }
@@ -396,9 +405,15 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
             if concerns(&change.before) || concerns(&change.after) {
                 dirty.insert(NetKey::Endpoint(EndpointId::Task(id)));
             }
+            // The former ports of a service follow from its tasks.
+            let task = change.newest().and_then(Entity::as_task);
+            if let Some(task) = task
+                && state.service(task.service_id).is_some_and(|it| it.ports != task.ports)
+            {
+                dirty.insert(NetKey::Service(task.service_id));
+            }
             // A task on a lost node leaves its host name to its replacement, so its record is
             // examined again when another task in its place changes.
-            let task = change.newest().and_then(Entity::as_task);
             let beside = task.into_iter().flat_map(|task| state.tasks_beside(task));
             let lost = beside.filter(|old| old.node_id.is_some_and(|node| is_lost(state, node)));
             dirty.extend(lost.map(|old| NetKey::Endpoint(EndpointId::Task(old.id))));
@@ -444,10 +459,11 @@ fn is_down(entity: &Option<Entity>) -> Option<bool> {
 }
 
 /// The properties of a service that the records of its tasks depend on.
-fn for_endpoints(entity: &Option<Entity>) -> Option<(bool, bool, Option<Canary>)> {
+fn for_endpoints(entity: &Option<Entity>) -> Option<impl PartialEq + '_> {
     match entity {
         Some(Entity::Service(service)) => {
-            Some((has_ingress(service), is_named_by_node(service), service.canary()))
+            let networks = &service.spec.task.networks;
+            Some((&service.ports, networks, is_named_by_node(service), service.canary()))
         }
         _ => None,
     }

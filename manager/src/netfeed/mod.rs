@@ -8,6 +8,7 @@
 //! * `records`: pure conversion of stored objects into records for nodes.
 //! * [`catalogue`]: all records with whom they concern, kept up to date change by change, pure.
 //! * `ingress`: the records for proxies, pure. `traffic`: what proxies have counted.
+//! * `ports`: the published ports of tasks whose spec is not their service's, pure.
 //! * `inbox`: what proxies have said about failing requests.
 //! * `lag`: which nodes are behind, pure.
 //! * `rotation`: when nodes make new keys, pure.
@@ -19,6 +20,7 @@ mod count;
 mod inbox;
 mod ingress;
 mod lag;
+mod ports;
 mod records;
 mod rotation;
 mod stream;

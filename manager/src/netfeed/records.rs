@@ -1,12 +1,12 @@
 //! Pure conversion of stored objects into records for nodes.
 
 use super::ingress;
+use super::ports::{is_ingress, own_targets};
 use shoal_model::lifecycle::Lifecycle;
 use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
     NetRecord, NetRouted, NetService, STACK_LABEL,
 };
-use shoal_model::spec::PublishMode;
 use shoal_model::{
     AddressLease, Attachment, Network, Node, NodeDescription, NodeId, NodeRole, Service, Task,
     TaskState,
@@ -26,10 +26,6 @@ const HOSTNAME_BYTES_MAX: usize = 64;
 /// node.
 pub fn is_reachable(task: &Task) -> bool {
     !task.endpoints.is_empty() || task.ports.iter().any(is_ingress)
-}
-
-fn is_ingress(port: &shoal_model::spec::PortConfig) -> bool {
-    port.mode == PublishMode::Ingress
 }
 
 /// Whether the service is reached by ports on every node.
@@ -140,6 +136,8 @@ fn service(service: &Service) -> Option<NetService> {
         networks: spec.task.networks.clone(),
         vips: service.vips.clone(),
         ports: service.ports.iter().filter(|port| is_ingress(port)).cloned().collect(),
+        // The catalogue fills these in, because they also depend on other services.
+        former_ports: Vec::new(),
         on_partition: spec.effective_on_partition(),
         stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
     })
@@ -191,6 +189,7 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
         given_up: (task.desired > TaskState::Running && is_lost(state, node_id))
             .then_some(task.on_partition),
         last_exit_at: task.status.exits.last().map(|exit| exit.at),
+        targets: own_targets(state, task),
     })
 }
 
@@ -236,6 +235,7 @@ fn attachment(state: &State, attachment: &Attachment) -> NetEndpoint {
         answers_unready: false,
         given_up: None,
         last_exit_at: None,
+        targets: None,
         hostname: String::new(),
         version: 0,
     }

@@ -151,6 +151,7 @@ mod tests {
             answers_unready: false,
             given_up: None,
             last_exit_at: None,
+            targets: None,
             version: 0,
             hostname: String::new(),
         })

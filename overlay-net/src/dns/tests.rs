@@ -95,6 +95,7 @@ fn state(text: &str) -> NetState {
                     answers_unready: false,
                     given_up: None,
                     last_exit_at: None,
+                    targets: None,
                     version: 0,
                     hostname: rest.iter().filter_map(|word| word.strip_prefix("host=")).collect(),
                 };
@@ -112,6 +113,7 @@ fn state(text: &str) -> NetState {
                     answers_unready: false,
                     given_up: None,
                     last_exit_at: None,
+                    targets: None,
                     version: 0,
                     hostname: String::new(),
                 };
@@ -164,6 +166,7 @@ fn add_service(state: &mut NetState, name: &str, network: &str, mode: &str, alia
         }],
         vips: vip.into_iter().collect(),
         ports: Vec::new(),
+        former_ports: Vec::new(),
         on_partition: OnPartition::Stop,
         stack: name.split_once('_').unwrap_or_default().0.to_owned(),
     };

@@ -23,7 +23,7 @@ use shoal_model::netstate::{NetEndpoint, NetService, NetState};
 use shoal_model::network::Endpoint;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_model::{NetworkId, ServiceId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Clients that a service with sticky connections remembers at most, per chain and family.
@@ -50,12 +50,14 @@ pub(super) fn add_services(input: &PlanInput<'_>, sets: &mut Sets, chains: &mut 
     let mut published: BTreeMap<(Protocol, u16), Vec<Published<'_>>> = BTreeMap::new();
     for service in input.state.services.values() {
         let all = members.get(&service.id).unwrap_or(&none);
-        let rotation = input.outlook.rotation(service.on_partition, all.iter().copied());
         let named = input.outlook.behind_name(service.on_partition, all.iter().copied());
         add_vips(input.state, service, &named, sets, chains);
-        for port in ingress_ports(service).filter(|port| !is_taken(input, port)) {
+        let current = ingress_ports(&service.ports).map(|port| (port, Some(port.target)));
+        let former = ingress_ports(&service.former_ports).map(|port| (port, None));
+        for (port, usual) in current.chain(former).filter(|(port, _)| !is_taken(input, port)) {
             let chain = format!("pub-{}-{}-{}", service.id, port.protocol.as_str(), port.published);
-            add_port(input, service, port, &rotation, (&chain, sets, chains));
+            let targets = targets_of(input, service, all, (port, usual));
+            add_port(service, port, targets, (&chain, sets, chains));
             let key = (port.protocol, port.published);
             published.entry(key).or_default().push(Published { port, chain });
         }
@@ -76,8 +78,8 @@ pub(super) fn is_taken(input: &PlanInput<'_>, port: &PortConfig) -> bool {
     input.taken_ports.contains(&HostPort { protocol: port.protocol, port: port.published })
 }
 
-pub(super) fn ingress_ports(service: &NetService) -> impl Iterator<Item = &PortConfig> {
-    service.ports.iter().filter(|port| port.mode == PublishMode::Ingress && port.published != 0)
+pub(super) fn ingress_ports(ports: &[PortConfig]) -> impl Iterator<Item = &PortConfig> {
+    ports.iter().filter(|port| port.mode == PublishMode::Ingress && port.published != 0)
 }
 
 pub(super) fn members(state: &NetState) -> Members<'_> {
@@ -93,10 +95,10 @@ pub(super) fn members(state: &NetState) -> Members<'_> {
 /// The addresses of a task that published ports lead to: those in the service's first network, or
 /// in its only one. Where that has no IPv6, the task has an address for it in the network of
 /// published ports.
-pub(super) fn ingress_addresses(
-    service: &NetService,
-    member: &NetEndpoint,
-) -> impl Iterator<Item = IpAddr> + use<> {
+pub(super) fn ingress_addresses(service: &NetService, member: &NetEndpoint) -> Vec<IpAddr> {
+    if let Some(own) = &member.targets {
+        return own.addresses.clone();
+    }
     let first = match service.networks.first() {
         Some(first) => endpoint_in(member, first.network_id),
         None => member.endpoints.first(),
@@ -108,7 +110,7 @@ pub(super) fn ingress_addresses(
     let beside = member.endpoints.iter().find(|endpoint| !own(endpoint));
     let ipv6 = [first, beside].into_iter().flatten().find_map(|endpoint| endpoint.ipv6);
     let ipv4 = first.map(|endpoint| IpAddr::V4(endpoint.ipv4));
-    ipv4.into_iter().chain(ipv6.map(IpAddr::V6))
+    ipv4.into_iter().chain(ipv6.map(IpAddr::V6)).collect()
 }
 
 fn endpoint_in(member: &NetEndpoint, network: NetworkId) -> Option<&Endpoint> {
@@ -136,7 +138,7 @@ fn add_vips(
                 .filter_map(|member| endpoint_in(member, vip.network_id))
                 .flat_map(addresses)
                 .collect(),
-            port: None,
+            targets: None,
             sticky_s: service.sticky_s,
         };
         let is_shared = service.sticky_s.is_none_or(|seconds| seconds == 0)
@@ -228,10 +230,9 @@ fn refusals() -> [Rule; 2] {
 }
 
 fn add_port(
-    input: &PlanInput<'_>,
     service: &NetService,
     port: &PortConfig,
-    rotation: &[&NetEndpoint],
+    targets: Targets,
     (chain, sets, chains): (&str, &mut Sets, &mut Chains),
 ) {
     let mut rules: Vec<Rule> = Vec::new();
@@ -251,24 +252,30 @@ fn add_port(
             rules.push(rule.count("not_allowed").ends(PacketVerdict::Drop));
         }
     }
-    let marks = marks_of(input, service, rotation);
     let backends = Backends {
-        addresses: marks.keys().copied().collect(),
-        port: Some(PublishedAs { port: port.target, marks }),
+        addresses: targets.keys().copied().collect(),
+        targets: Some(targets),
         sticky_s: service.sticky_s,
     };
     backends.add_chain(chain, rules, sets, chains);
 }
 
-/// The connection mark for each backend of a published port, which says whether it is here or on
-/// which other node.
-fn marks_of(
+/// The backends of a published port: the rotation among the `members` that have this port. `usual`
+/// is its target in the members that have no targets of their own.
+fn targets_of(
     input: &PlanInput<'_>,
     service: &NetService,
-    rotation: &[&NetEndpoint],
-) -> BTreeMap<IpAddr, u32> {
-    let mut found = BTreeMap::new();
-    for member in rotation {
+    members: &[&NetEndpoint],
+    (port, usual): (&PortConfig, Option<u16>),
+) -> Targets {
+    let target_in = |member: &NetEndpoint| match &member.targets {
+        Some(own) => own.ports.get(&(port.protocol, port.published)).copied(),
+        None => usual,
+    };
+    let publishers = members.iter().copied().filter(|member| target_in(member).is_some());
+    let mut found = Targets::new();
+    for member in input.outlook.rotation(service.on_partition, publishers) {
+        let Some(port) = target_in(member) else { continue };
         let node = input.state.nodes.get(&member.node_id);
         let mark = match node {
             _ if input.is_here(member.node_id) => input.member_index.mark(PUBLISHED),
@@ -277,7 +284,7 @@ fn marks_of(
             None => continue,
         };
         let addresses = ingress_addresses(service, member);
-        found.extend(addresses.map(|address| (address, mark)));
+        found.extend(addresses.into_iter().map(|address| (address, Target { port, mark })));
     }
     found
 }
@@ -356,16 +363,19 @@ fn of_family(nets: &[IpNet], family: Family) -> Vec<Element> {
 struct Backends {
     addresses: Vec<IpAddr>,
     /// `None` keeps the port that the client asked for, and sets no mark.
-    port: Option<PublishedAs>,
+    targets: Option<Targets>,
     sticky_s: Option<u32>,
 }
 
-/// The additional settings of a published port.
-struct PublishedAs {
-    /// The port of the backends.
+/// The backends of a published port.
+type Targets = BTreeMap<IpAddr, Target>;
+
+/// How a published port reaches one backend.
+struct Target {
+    /// The port in the container.
     port: u16,
-    /// The connection mark for each backend.
-    marks: BTreeMap<IpAddr, u32>,
+    /// The connection mark, which says whether the backend is here or on which other node.
+    mark: u32,
 }
 
 /// Counts the UDP flows that were balanced.
@@ -376,10 +386,12 @@ const REG_MARK: u32 = 17;
 
 /// The nftables type and length of a packet or connection mark.
 const TYPE_MARK: (u32, u32) = (19, 4);
+/// The nftables type and length of a port.
+const TYPE_PORT: (u32, u32) = (13, 2);
 
 /// A backend as sticky connections remember it: a number that fits into a mark, is never 0, and
-/// stays the same while others come and go. Backends of one chain are in one subnet, so the end of
-/// an IPv6 address distinguishes them.
+/// stays the same while others come and go. The end of an IPv6 address distinguishes the
+/// backends of one subnet.
 const fn number_of(address: IpAddr) -> u32 {
     match address {
         IpAddr::V4(address) => address.to_bits(),
@@ -440,6 +452,11 @@ impl Backends {
     /// rule.
     fn sticky(&self, family: Family, backends: &[IpAddr], memory: &str) -> [Rule; 7] {
         const NONE: [u8; 4] = [0; 4];
+        // While an update changes the network, two backends may have the same number. The kernel
+        // refuses a map with a repeated key, so only one of them is used.
+        let mut numbers = BTreeSet::new();
+        let distinct = backends.iter().copied().filter(|it| numbers.insert(number_of(*it)));
+        let backends = &Vec::from_iter(distinct);
         let of_family = || Rule::default().family(family);
         let client = || of_family().address(family, Side::Source, REG0);
         let unknown =
@@ -490,11 +507,20 @@ impl Backends {
         let addresses =
             backends.iter().map(|(number, address)| element(*number, Some(octets(*address))));
         let rule = rule.with(to(family.value(), addresses.collect(), REG4));
-        self.send_on(rule, family, |marks| {
-            let marks = backends.iter().filter_map(|(number, address)| {
-                Some(element(*number, Some(marks.get(address)?.to_ne_bytes().to_vec())))
-            });
-            to(SetValue::Data(TYPE_MARK.0, TYPE_MARK.1), marks.collect(), REG_MARK)
+        self.send_on(rule, family, |targets| {
+            let map = |(kind, bytes), value: fn(&Target) -> Vec<u8>, register| {
+                let values = backends.iter().filter_map(|(number, address)| {
+                    Some(element(*number, Some(value(targets.get(address)?))))
+                });
+                to(SetValue::Data(kind, bytes), values.collect(), register)
+            };
+            // The backends have different ports only while an update changes the target.
+            let ports = BTreeSet::from_iter(targets.values().map(|target| target.port));
+            let port = match ports.first() {
+                Some(only) if ports.len() == 1 => Expr::load(REG8, &only.to_be_bytes()),
+                _ => map(TYPE_PORT, |target| target.port.to_be_bytes().to_vec(), REG8),
+            };
+            [map(TYPE_MARK, |target| target.mark.to_ne_bytes().to_vec(), REG_MARK), port]
         })
     }
 
@@ -502,27 +528,32 @@ impl Backends {
     fn to_one(&self, backend: IpAddr) -> Rule {
         let family = Family::of(backend);
         let rule = Rule::default().family(family).with(Expr::load(REG4, &octets(backend)));
-        self.send_on(rule, family, |marks| Expr::load(REG_MARK, &marks[&backend].to_ne_bytes()))
+        self.send_on(rule, family, |targets| {
+            let Target { port, mark } = targets[&backend];
+            [Expr::load(REG_MARK, &mark.to_ne_bytes()), Expr::load(REG8, &port.to_be_bytes())]
+        })
     }
 
-    /// Ends a rule that has loaded the backend's address.
+    /// Ends a rule that has loaded the backend's address. For a published port, `load` gives the
+    /// expressions that load the backend's mark and its port.
     fn send_on(
         &self,
         rule: Rule,
         family: Family,
-        load_mark: impl FnOnce(&BTreeMap<IpAddr, u32>) -> Expr,
+        load: impl FnOnce(&Targets) -> [Expr; 2],
     ) -> Rule {
-        let Some(published) = &self.port else {
+        let Some(targets) = &self.targets else {
             let rule = match self.sticky_s {
                 Some(_) => rule.with(Expr::load(REG_MARK, &[0; 4])).with(Expr::set_mark(REG_MARK)),
                 None => rule,
             };
             return rule.with(Expr::nat(Nat::Destination, family, REG4, None));
         };
-        rule.with(load_mark(&published.marks))
+        let [load_mark, load_port] = load(targets);
+        rule.with(load_mark)
             .with(Expr::set_connection_mark(REG_MARK))
             .with(Expr::set_mark(REG_MARK))
-            .with(Expr::load(REG8, &published.port.to_be_bytes()))
+            .with(load_port)
             .with(Expr::nat(Nat::Destination, family, REG4, Some(REG8)))
     }
 }

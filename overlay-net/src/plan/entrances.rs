@@ -149,21 +149,34 @@ pub(super) fn add_tasks(input: &PlanInput<'_>, sets: &mut Sets) {
         for address in task.endpoints.iter().flat_map(balance::addresses) {
             sets.put_address(TASKS, address, None);
         }
-        if let Some(service) = state.services.get(&service_id) {
-            add_published(service, task, sets);
-        }
+        add_published(state.services.get(&service_id), task, sets);
         if let Some(routed) = state.routed.get(&service_id) {
             add_routed(state, routed, task, sets);
         }
     }
 }
 
-fn add_published(service: &NetService, task: &NetEndpoint, sets: &mut Sets) {
-    for address in balance::ingress_addresses(service, task) {
+/// A task with targets of its own needs no record of its service, which this node may no longer get
+/// once the service has no ports.
+fn add_published(service: Option<&NetService>, task: &NetEndpoint, sets: &mut Sets) {
+    let (addresses, ports): (Vec<_>, Vec<_>) = match (&task.targets, service) {
+        (Some(own), _) => (
+            own.addresses.clone(),
+            own.ports.iter().map(|((protocol, _), target)| (*protocol, *target)).collect(),
+        ),
+        (None, Some(service)) => (
+            balance::ingress_addresses(service, task),
+            balance::ingress_ports(&service.ports)
+                .map(|port| (port.protocol, port.target))
+                .collect(),
+        ),
+        (None, None) => return,
+    };
+    for address in addresses {
         let set = named(PUBLISHED_TARGETS, Family::of(address));
-        for port in balance::ingress_ports(service) {
-            let target = SocketAddr::new(address, port.target);
-            sets.put(&set, Range::one(socket_key(protocol_number(port.protocol), target)), None);
+        for (protocol, port) in &ports {
+            let target = SocketAddr::new(address, *port);
+            sets.put(&set, Range::one(socket_key(protocol_number(*protocol), target)), None);
         }
     }
 }

@@ -95,8 +95,7 @@ impl FlowTargets {
                 flow_targets.vips.extend(vip.ipv6.map(IpAddr::V6));
             }
             let udp = service
-                .ports
-                .iter()
+                .served_ports()
                 .filter(|port| port.mode == PublishMode::Ingress && port.protocol == Protocol::Udp)
                 .filter(|port| !super::balance::is_taken(input, port));
             flow_targets.udp_ports.extend(udp.map(|port| port.published));

@@ -79,6 +79,7 @@ fn service(number: u8, network: u8, sticky_s: Option<u32>) -> NetRecord {
             mode: PublishMode::Ingress,
             ..PortConfig::default()
         }],
+        former_ports: Vec::new(),
         on_partition: OnPartition::Keep,
         stack: String::new(),
     })
@@ -96,6 +97,7 @@ fn task(number: u8, service: u8, node: u8, in_rotation: bool) -> NetRecord {
         answers_unready: false,
         given_up: None,
         last_exit_at: None,
+        targets: None,
         version: 0,
         hostname: String::new(),
     })

@@ -15,7 +15,7 @@ pub(crate) use loopback::Proxy;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use shoal_model::netstate::NetState;
+use shoal_model::netstate::{NetService, NetState};
 use shoal_model::spec::{Protocol, PublishMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -42,7 +42,7 @@ pub(crate) fn claims_of(state: &NetState) -> PortClaims {
     let mut claims = PortClaims::new();
     let mut seen = BTreeSet::new();
     let publishers = state.services.with_any_key().filter(|service| seen.insert(service.id));
-    let ports = publishers.flat_map(|service| &service.ports);
+    let ports = publishers.flat_map(NetService::served_ports);
     let everywhere = ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
     for port in everywhere {
         let key = HostPort { protocol: port.protocol, port: port.published };

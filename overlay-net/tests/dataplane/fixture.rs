@@ -473,6 +473,7 @@ pub(crate) fn service(id: u8, number: u8, ports: Vec<PortConfig>) -> NetService 
             ipv6: Some(format!("fd00:{number}::{last:x}").parse().unwrap()),
         }],
         ports,
+        former_ports: Vec::new(),
         on_partition: OnPartition::Keep,
         stack: String::new(),
     }
@@ -503,6 +504,7 @@ pub(crate) fn task(id: u8, of: &NetService, host: u8, endpoints: &[Endpoint]) ->
         answers_unready: false,
         given_up: None,
         last_exit_at: None,
+        targets: None,
         version: 0,
         hostname: String::new(),
     }

@@ -4,6 +4,7 @@
 
 #[path = "../carrier/mod.rs"]
 mod carrier;
+mod changed_ports;
 mod entry_nodes;
 mod fixture;
 mod restarts;

@@ -280,6 +280,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
         networks: vec![NetworkAttachment { network_id: BACKEND, aliases: Vec::new() }],
         vips: vec![ServiceVip { network_id: BACKEND, ipv4: vip, ipv6: subnets.ipv6_of(vip) }],
         ports: Vec::new(),
+        former_ports: Vec::new(),
         on_partition: OnPartition::Keep,
         stack: String::new(),
     };
@@ -302,6 +303,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
             answers_unready: false,
             given_up: None,
             last_exit_at: None,
+            targets: None,
             version: 0,
             hostname: String::new(),
         };

@@ -153,6 +153,7 @@ fn state(fixture: &Fixture) -> NetState {
         networks: vec![NetworkAttachment { network_id: NETWORK, aliases: Vec::new() }],
         vips: vec![ServiceVip { network_id: NETWORK, ipv4, ipv6: None }],
         ports: Vec::new(),
+        former_ports: Vec::new(),
         on_partition: OnPartition::Stop,
         stack: String::new(),
     }));
@@ -192,6 +193,7 @@ fn records_of(host: &Host) -> [NetRecord; 3] {
             answers_unready: false,
             given_up: None,
             last_exit_at: None,
+            targets: None,
             version: 0,
             hostname: String::new(),
         }),

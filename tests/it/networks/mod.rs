@@ -2,6 +2,7 @@
 
 mod attachments;
 mod bridges;
+mod changed_ports;
 mod cuts;
 mod cycles;
 pub(crate) mod flows;

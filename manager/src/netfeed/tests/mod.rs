@@ -1,6 +1,7 @@
 //! The feed over a real store: incremental updates add up to the full state.
 
 mod ingress;
+mod ports;
 mod world;
 
 use super::stream::messages;
@@ -410,6 +411,7 @@ async fn waiting_ends_at_the_deadline_with_the_names_of_those_who_did_not_answer
 enum Step {
     Service(u128, Vec<u128>, bool),
     ToggleIngress(u128),
+    Publish(u128, u16, u16),
     Route(u128, Option<u128>),
     Unroute(u128),
     Label(u128, bool),
@@ -452,6 +454,7 @@ fn step() -> impl Strategy<Value = Step> {
                 Step::Service(id, networks.into_iter().collect(), ingress)
             }),
         2 => service.clone().prop_map(Step::ToggleIngress),
+        3 => (service.clone(), 80..83_u16, 1..3_u16).prop_map(|(a, b, c)| Step::Publish(a, b, c)),
         3 => (service.clone(), prop::option::of(service.clone())).prop_map(|(a, b)| Step::Route(a, b)),
         1 => service.clone().prop_map(Step::Unroute),
         3 => (node.clone(), any::<bool>()).prop_map(|(a, b)| Step::Label(a, b)),
@@ -487,6 +490,7 @@ impl Fixture {
         match step {
             Step::Service(id, networks, ingress) => world.add_service(id, &networks, ingress),
             Step::ToggleIngress(id) => world.toggle_ingress(id),
+            Step::Publish(id, published, target) => world.publish(id, &[(published, target)]),
             Step::Route(id, guard) => world.set_routes(id, vec![world::route(id, guard)]),
             Step::Unroute(id) => world.set_routes(id, Vec::new()),
             Step::Label(id, is_ingress) => world.set_ingress(id, is_ingress),
@@ -541,6 +545,7 @@ proptest! {
         steps in prop::collection::vec(step(), 1..120)
     ) {
         let mut fixture = Fixture::new(4);
+        fixture.world.raise_level();
         fixture.world.ok((1..4).map(network).collect());
         for number in [1, 2] {
             fixture.open(number);
@@ -592,6 +597,7 @@ fn updates_with_long_records_come_in_messages_that_a_frame_takes() {
             networks: vec![network],
             vips: Vec::new(),
             ports: Vec::new(),
+            former_ports: Vec::new(),
             on_partition: OnPartition::Keep,
             stack: String::new(),
         })))

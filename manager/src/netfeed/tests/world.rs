@@ -82,6 +82,29 @@ impl World {
         self.apply(vec![StoreAction::Update(Object::Service(Box::new(service)))])
     }
 
+    /// Gives the service these TCP ports, each as its published number and its target.
+    pub(super) fn publish(&mut self, number: u128, ports: &[(u16, u16)]) -> bool {
+        let ports =
+            ports.iter().map(|&(published, target)| PortConfig { published, target, ..port(0) });
+        self.set_ports(number, ports.collect())
+    }
+
+    pub(super) fn set_ports(&mut self, number: u128, ports: Vec<PortConfig>) -> bool {
+        let view = self.store.view();
+        let Some(service) = view.service(ServiceId::from_bits(number)) else {
+            return false;
+        };
+        let mut service = Service::clone(service);
+        service.previous_spec = Some(Box::new(service.spec.clone()));
+        service.ports.clone_from(&ports);
+        service.spec.endpoint.ports = ports;
+        self.apply(vec![StoreAction::Update(Object::Service(Box::new(service)))])
+    }
+
+    pub(super) fn raise_level(&mut self) {
+        self.ok(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::V0_4)]);
+    }
+
     pub(super) fn set_node_labels(&mut self, number: u128, keys: &[&str]) {
         let mut node = Node::clone(self.store.view().node(node_id(number)).unwrap());
         node.spec.labels = keys.iter().map(|key| ((*key).to_owned(), String::new())).collect();

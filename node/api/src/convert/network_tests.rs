@@ -204,6 +204,7 @@ fn view() -> NetworkView {
         answers_unready: false,
         given_up: None,
         last_exit_at: None,
+        targets: None,
         version: 0,
         hostname: String::new(),
     };

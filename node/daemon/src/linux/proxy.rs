@@ -81,7 +81,7 @@ async fn publisher(engine: EngineHandle, port: u16) -> Option<String> {
     };
     if let Some(state) = engine.overlay().map(|overlay| overlay.state())
         && let Some(service) =
-            state.services.values().find(|service| service.ports.iter().any(is_in_mesh))
+            state.services.values().find(|service| service.served_ports().any(is_in_mesh))
     {
         return Some(format!("the service `{}`", service.name));
     }

@@ -1,0 +1,9 @@
+//! Published ports during updates.
+
+use crate::harness::story::tell;
+use crate::harness::with_cluster;
+
+#[test]
+fn root_a_published_port_follows_the_spec_of_each_task() {
+    with_cluster(1, 1, async |test| tell(test, "networks/changed_ports own_spec", &[]).await);
+}
