@@ -6,9 +6,10 @@ use crate::network::Endpoint;
 use crate::one_off::OneOff;
 use crate::rank::{MemoryKill, Shortage};
 use crate::route::Host;
-use crate::spec::{NodeNetwork, OnPartition, PortConfig, PublishMode};
+use crate::spec::{NodeNetwork, OnPartition, PortConfig, Protocol, PublishMode};
 use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -308,9 +309,13 @@ pub struct TaskStatus {
     /// at most [`NESTED_VOLUMES_MAX`].
     #[serde(default, with = "Added::<9, 62>")]
     pub nested_volumes: Vec<NestedVolume>,
-    /// Its container runs, and only its [`Task::route_ports`] keep it from being ready.
+    /// Its container runs, and only its [`Task::route_ports`] or [`Task::awaited_ports`] keep it
+    /// from being ready.
     #[serde(default, with = "Added::<9, 223>")]
     pub awaits_port: bool,
+    /// Those of its [`Task::tcp_targets`] on which its container listens, sorted.
+    #[serde(default, with = "Added::<11, 102>")]
+    pub listening_ports: Vec<u16>,
     /// The anonymous volumes of its newest container. Only a task with [`Lifecycle::Compose`]
     /// reports them.
     #[serde(default, with = "Added::<10, 102>")]
@@ -385,6 +390,17 @@ impl VolumeAttachment {
     }
 }
 
+/// The TCP ports in its container that a new task must listen on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwaitedPorts {
+    /// Sorted, and not empty.
+    pub ports: Vec<u16>,
+    /// If this is false, one of the ports is enough.
+    pub needs_all: bool,
+    /// After this time the task is ready without them. `None`: it waits until its update fails.
+    pub limit_ms: Option<u64>,
+}
+
 /// A task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
@@ -435,6 +451,10 @@ pub struct Task {
     /// which are sorted. Unless an update watches the task, one of them is enough.
     #[serde(default, with = "Added::<9, 224>")]
     pub route_ports: Vec<u16>,
+    /// The ports that the task must open before it is ready for the first time, because the task
+    /// that it replaces listens on their counterparts.
+    #[serde(default, with = "Added::<11, 103>")]
+    pub awaited_ports: Option<AwaitedPorts>,
     /// The name under which its HTTP probes ask if the program refuses `localhost`. It is that of a
     /// route when the task was made, and `None` for a task without such a probe.
     #[serde(default, with = "Added::<10, 106>")]
@@ -498,6 +518,17 @@ impl Task {
         !self.spec.networks.is_empty()
             || self.routed
             || self.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+    }
+
+    /// The TCP ports that the task publishes on every node.
+    pub fn ingress_tcp_ports(&self) -> impl Iterator<Item = &PortConfig> {
+        let ports = self.ports.iter();
+        ports.filter(|port| port.mode == PublishMode::Ingress && port.protocol == Protocol::Tcp)
+    }
+
+    /// The ports in its container that [`Self::ingress_tcp_ports`] lead to.
+    pub fn tcp_targets(&self) -> BTreeSet<u16> {
+        self.ingress_tcp_ports().map(|port| port.target).collect()
     }
 
     /// Its last kill for lack of memory. An older node reports only those that end a container.

@@ -140,6 +140,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         routed: false,
         one_off: None,
         route_ports: Vec::new(),
+        awaited_ports: None,
         probe_host: None,
         terms: Default::default(),
         version: 0,

@@ -185,6 +185,7 @@ impl Fingerprint<'_> {
             routed: _,
             one_off: _,
             route_ports: _,
+            awaited_ports: _,
             probe_host: _,
             terms: _,
             version: _,
@@ -242,6 +243,7 @@ impl Fingerprint<'_> {
             pulled_bytes: _,
             nested_volumes: _,
             awaits_port,
+            listening_ports: _,
             anonymous_volumes: _,
             memory_kill: _,
         } = status;

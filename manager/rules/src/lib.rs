@@ -14,6 +14,7 @@
 //! * `rollback` says which secrets and guards an automatic rollback keeps.
 //! * `defaults` decides when a service takes on the defaults of a route, and at which ports its
 //!   tasks must listen.
+//! * `awaited_ports` says which published ports a task must open before it replaces another.
 //! * `deployment` has the steps of a stack's deployment, and their order.
 //! * `preview` says what a stack with an expiry may have, and `preview_removal` takes it apart.
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a
@@ -74,6 +75,7 @@ pub mod allocator;
 pub mod allowance;
 mod allowance_users;
 pub mod arguments;
+mod awaited_ports;
 mod canary;
 pub mod clones;
 pub mod crashes;

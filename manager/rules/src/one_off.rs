@@ -63,6 +63,7 @@ pub fn creation(
         ports: Vec::new(),
         routed: false,
         route_ports: Vec::new(),
+        awaited_ports: None,
         probe_host: None,
         terms: TaskTerms::default(),
         monitor_ns: None,

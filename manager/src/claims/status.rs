@@ -9,6 +9,7 @@ use shoal_model::task::{
 };
 use shoal_model::{Task, TaskState, TaskStatus, Timestamp};
 use shoal_store::bounds::STATUS_TEXT_BYTES_MAX;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How far a node's clock may be ahead before its times are cut.
@@ -37,6 +38,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         pulled_bytes,
         nested_volumes,
         awaits_port,
+        listening_ports,
         anonymous_volumes,
         memory_kill,
     } = reported;
@@ -68,6 +70,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         refusals: Vec::new(),
         pulled_bytes,
         awaits_port: awaits_port && !ready,
+        listening_ports: own_targets(listening_ports, task),
         nested_volumes: (nested_volumes.into_iter().take(NESTED_VOLUMES_MAX))
             .filter_map(|reported| nested_volume(reported, task))
             .collect(),
@@ -75,6 +78,11 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
             .filter_map(|reported| anonymous_volume(reported, task))
             .collect(),
     })
+}
+
+/// The reported ports that the task publishes, sorted and each once.
+fn own_targets(reported: Vec<u16>, task: &Task) -> Vec<u16> {
+    task.tcp_targets().intersection(&BTreeSet::from_iter(reported)).copied().collect()
 }
 
 /// `None` if the name is not that of an anonymous volume, or the path is in no named volume of the
@@ -106,4 +114,26 @@ fn port(reported: PortConfig) -> PortConfig {
     let PortConfig { name: _, protocol, target, published, mode, addrs: _, allow: _ } = reported;
     let (name, addrs, allow) = Default::default();
     PortConfig { name, protocol, target, published, mode, addrs, allow }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::spec::{Protocol, PublishMode};
+    use shoal_model::{TaskId, testing};
+
+    #[test]
+    fn a_node_reports_only_published_tcp_targets_as_listening() {
+        let port = |protocol, target| PortConfig {
+            protocol,
+            target,
+            mode: PublishMode::Ingress,
+            ..PortConfig::default()
+        };
+        let ports = vec![port(Protocol::Tcp, 81), port(Protocol::Tcp, 80), port(Protocol::Udp, 53)];
+        let task = Task { ports, ..testing::task(TaskId::from_bits(1)) };
+        let listening_ports = vec![81, 53, 22, 80, 81];
+        let reported = TaskStatus { listening_ports, ..testing::status(TaskState::Running) };
+        assert_eq!(bounded(reported, &task, Timestamp(0)).unwrap().listening_ports, [80, 81]);
+    }
 }

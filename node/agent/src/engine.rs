@@ -423,8 +423,9 @@ impl TaskRuntime for EngineRuntime {
         }
     }
 
-    async fn listening(&self, running: &Running, limit: Duration) {
-        crate::listening::wait(running.pid, limit).await;
+    async fn listeners(&self, running: &Running) -> Option<crate::runtime::Listeners> {
+        let pid = running.pid;
+        shoal_spawn::spawn_blocking(move || crate::listening::read(pid)).await.ok()?
     }
 
     async fn probe(

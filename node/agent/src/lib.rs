@@ -17,7 +17,8 @@
 //! * `probes` decides when a container is probed and what the results mean, and `checks` runs one
 //!   probe. See docs/reference/probes.md. If a replacement task has no probe, `listening` waits
 //!   until it opens a port. `route_ports` keeps a task out of rotation until the ports of its
-//!   routes take connections.
+//!   routes take connections. `published_ports` does so for the ports that its predecessor listened
+//!   on, and reports the task's own.
 //! * `discovery` decides which ports and addresses of a container Docker's API shows.
 //! * `own_names` and `anonymous_volumes` give a container the names and the volumes that it would
 //!   have under Compose. See docs/reference/lifecycle.md.
@@ -65,6 +66,7 @@ pub mod network;
 mod own_names;
 mod presence;
 mod probes;
+mod published_ports;
 pub mod repair;
 mod reports;
 mod route_ports;

@@ -1,51 +1,77 @@
-//! Waits until a new program takes connections, for a task that has no probe to say so.
+//! Reads from the kernel whether and where a program listens, without connecting to it.
 
-use std::io::Read as _;
+use crate::runtime::{Listeners, Running, TaskRuntime};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The kernel's tables of sockets, each with the state of one that waits for peers (proc_net(5)).
-const TABLES: [(&str, &str); 4] = [("tcp", "0A"), ("tcp6", "0A"), ("udp", UDP), ("udp6", UDP)];
+/// The states of sockets that wait for peers, in the kernel's tables (proc_net(5)).
+const TCP: &str = "0A";
 const UDP: &str = "07";
 /// A UDP socket from this port on is taken for a client's, such as a resolver's.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
-/// How much of a table is read. Listeners come first, and a container controls how long the rest
-/// is.
+/// How much of a UDP table is read, since a container controls how long it is.
 const TABLE_BYTES_MAX: u64 = 16 << 10;
+/// The most TCP listeners that are read from a table. A range of ports may have several each.
+const LISTENERS_MAX: usize = 16_384;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 
-/// Returns when the network namespace of `pid` has a socket that others can reach, the process has
-/// ended, or after `limit`.
-pub(crate) async fn wait(pid: u32, limit: Duration) {
+/// Returns when the container has a socket that others can reach, when it has ended, or after
+/// `limit`.
+pub(crate) async fn wait(runtime: &dyn TaskRuntime, running: &Running, limit: Duration) {
     let start = Instant::now();
-    while shoal_spawn::spawn_blocking(move || is_deaf(pid)).await.unwrap_or(false) {
-        let Some(left) = limit.checked_sub(start.elapsed()) else { return };
+    while runtime.listeners(running).await.is_some_and(|listeners| listeners.is_empty) {
+        let left = limit.saturating_sub(start.elapsed());
+        if left.is_zero() {
+            return;
+        }
         sleep((start.elapsed() / 4).max(FIRST_PAUSE).min(left)).await;
     }
 }
 
 /// Whether the process runs, but nothing listens in its network namespace. Blocks.
 pub fn is_deaf(pid: u32) -> bool {
-    let mut runs = false;
-    for (name, state) in TABLES {
-        let Ok(file) = std::fs::File::open(format!("/proc/{pid}/net/{name}")) else { continue };
-        let mut table = String::new();
-        runs |= file.take(TABLE_BYTES_MAX).read_to_string(&mut table).is_ok();
-        if has_listener(&table, state) {
-            return false;
-        }
-    }
-    runs
+    read(pid).is_some_and(|listeners| listeners.is_empty)
 }
 
-/// Whether the kernel's socket `table` has a listening socket. Loopback does not count: no client
-/// reaches it, and the container's resolver is there.
-fn has_listener(table: &str, state: &str) -> bool {
+/// The listeners in the network namespace of `pid`. `None` if the process has ended. Blocks.
+pub(crate) fn read(pid: u32) -> Option<Listeners> {
+    let open = |name: &str| File::open(format!("/proc/{pid}/net/{name}"));
+    let tcp = |name| listeners(BufReader::new(open(name)?));
+    // A kernel without IPv6 has no tables for it.
+    let tcp_ports = &tcp("tcp").ok()? | &tcp("tcp6").unwrap_or_default();
+    let has_udp = |name| {
+        let mut table = String::new();
+        let read = open(name).and_then(|it| it.take(TABLE_BYTES_MAX).read_to_string(&mut table));
+        read.is_ok() && has_udp_server(&table)
+    };
+    let is_empty = tcp_ports.is_empty() && !has_udp("udp") && !has_udp("udp6");
+    Some(Listeners { tcp_ports, is_empty })
+}
+
+/// The ports of the listeners at the beginning of a TCP table, without those on loopback.
+fn listeners(table: impl BufRead) -> io::Result<BTreeSet<u16>> {
+    let mut ports = BTreeSet::new();
+    for line in table.lines().skip(1).take(LISTENERS_MAX) {
+        let line = line?;
+        let [_, local, _, TCP] = line.split_whitespace().take(4).collect::<Vec<_>>()[..] else {
+            break;
+        };
+        ports.extend(address(local).filter(|(ip, _)| !ip.is_loopback()).map(|(_, port)| port));
+    }
+    Ok(ports)
+}
+
+/// Whether a UDP table has a server's socket. Loopback does not count: no client reaches it, and
+/// the container's resolver is there.
+fn has_udp_server(table: &str) -> bool {
     table.lines().any(|line| match line.split_whitespace().take(4).collect::<Vec<_>>()[..] {
-        [_, local, _, own] if own == state => address(local).is_some_and(|(ip, port)| {
-            !ip.is_loopback() && (state != UDP || port < EPHEMERAL_PORT_MIN)
-        }),
+        [_, local, _, UDP] => {
+            address(local).is_some_and(|(ip, port)| !ip.is_loopback() && port < EPHEMERAL_PORT_MIN)
+        }
         _ => false,
     })
 }
@@ -65,7 +91,14 @@ fn address(socket: &str) -> Option<(IpAddr, u16)> {
 
 #[cfg(all(test, target_endian = "little"))]
 mod tests {
-    use super::has_listener;
+    use super::{has_udp_server, listeners};
+
+    #[test]
+    fn the_listening_ports_are_those_of_listeners_outside_of_loopback() {
+        let table = "sl local_address rem_address st\n 0: 0100007F:0050 0:0 0A\n \
+                     1: 00000000:1F90 0:0 0A\n 2: 0201000A:0051 0:0 0A\n 3: 0201000A:C350 0:0 01";
+        assert_eq!(listeners(table.as_bytes()).unwrap(), [81, 8080].into());
+    }
 
     #[test]
     fn only_a_listener_outside_of_loopback_counts() {
@@ -79,9 +112,13 @@ mod tests {
             ("0000000000000000FFFF00000100007F", "0A", false),
         ] {
             let table = format!("sl local_address rem_address st\n 0: {local}:1F90 0:0 {state} 0");
-            assert_eq!(has_listener(&table, "0A"), counts, "{local} {state}");
+            assert_eq!(
+                listeners(table.as_bytes()).unwrap().contains(&8080),
+                counts,
+                "{local} {state}"
+            );
         }
-        assert!(has_listener("0: 00000000:0035 0:0 07", super::UDP));
-        assert!(!has_listener("0: 00000000:C350 0:0 07", super::UDP));
+        assert!(has_udp_server("0: 00000000:0035 0:0 07"));
+        assert!(!has_udp_server("0: 00000000:C350 0:0 07"));
     }
 }

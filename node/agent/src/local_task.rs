@@ -248,7 +248,10 @@ impl LocalTask {
         // A new daemon has no probe results yet, so the task stays in rotation until a probe fails.
         let was_ready = self.status.ready
             && self.status.container.as_ref().is_some_and(|known| known.container_id == id);
-        let probing = Probing::new(task, &running, was_ready, self.is_monitored(task, now));
+        let mut probing = Probing::new(task, &running, was_ready, self.is_monitored(task, now));
+        if self.served_since.is_none() && !self.is_past_window {
+            probing.await_ports(task);
+        }
         self.starting_since = (!was_ready).then_some(now.instant);
         self.status.container = Some(running.status(id));
         self.status.ports.clone_from(&running.ports);
@@ -259,7 +262,7 @@ impl LocalTask {
     }
 
     /// Sets the task's readiness from its readiness probe or its health check, and from the ports
-    /// of its routes.
+    /// that it must open.
     fn judge_readiness(
         &mut self,
         spec: &TaskSpec,
@@ -270,8 +273,11 @@ impl LocalTask {
     ) {
         self.starting_since.take_if(|_| health == Health::Healthy);
         let unready = conclusion.why_unready(spec, health, was_ready);
-        self.status.awaits_port = unready.is_none() && conclusion.closed_port.is_some();
-        let unready = unready.or_else(|| conclusion.closed_port.clone());
+        self.status.awaits_port = unready.is_none() && conclusion.why_closed().is_some();
+        let unready = unready.or_else(|| conclusion.why_closed().cloned());
+        if let Some(ports) = &conclusion.listening_ports {
+            self.status.listening_ports.clone_from(ports);
+        }
         self.status.ready = unready.is_none();
         match unready {
             Some(reason) if reason.is_empty() => {}

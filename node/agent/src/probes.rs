@@ -1,10 +1,12 @@
 //! Probes one container for as long as it runs, and says whether it is ready and whether it is
 //! dead.
 
+use crate::published_ports;
 use crate::route_ports::{self, RoutePorts};
 use crate::runtime::{Finding, Health, Running, TaskRuntime};
 use shoal_model::probe::{Check, ProbeKind, Schedule};
 use shoal_model::route::Host;
+use shoal_model::task::AwaitedPorts;
 use shoal_model::{ContainerId, Task, TaskSpec};
 use shoal_spawn::AbortOnDropHandle;
 use std::sync::Arc;
@@ -34,9 +36,18 @@ pub struct Conclusion {
     pub closed_port: Option<String>,
     /// The task is awaited, and still has time to begin listening.
     pub is_opening: bool,
+    /// Why [`Task::awaited_ports`] keep the task out of rotation. Empty before the first reading.
+    pub awaited_port: Option<String>,
+    /// See [`shoal_model::TaskStatus::listening_ports`]. `None` before the first reading.
+    pub listening_ports: Option<Vec<u16>>,
 }
 
 impl Conclusion {
+    /// Why a port keeps the task out of rotation.
+    pub(crate) fn why_closed(&self) -> Option<&String> {
+        self.closed_port.as_ref().or(self.awaited_port.as_ref())
+    }
+
     /// Why the readiness probe keeps the task out of rotation, or the health check if it has no
     /// such probe. The reason is empty before the first result.
     pub(crate) fn why_unready(
@@ -73,8 +84,13 @@ impl Probing {
         let is_unchecked =
             running.health == Health::Unchecked && unready.is_none() && closed_port.is_none();
         let is_opening = task.terms.is_awaited && is_monitored && is_unchecked && !was_ready;
-        let first = Conclusion { unready, dead: None, closed_port, is_opening };
+        let first = Conclusion { unready, closed_port, is_opening, ..Conclusion::default() };
         Self { first, was_ready, is_monitored }
+    }
+
+    /// Makes a task that has never served wait for its [`Task::awaited_ports`].
+    pub(crate) fn await_ports(&mut self, task: &Task) {
+        self.first.awaited_port = task.awaited_ports.as_ref().map(|_| String::new());
     }
 }
 
@@ -94,6 +110,7 @@ impl Probes {
     ) -> Self {
         let spec = &task.spec;
         let (awaits_ports, is_opening) = (first.closed_port.is_some(), first.is_opening);
+        let awaited = task.awaited_ports.clone().filter(|_| first.awaited_port.is_some());
         let (sender, conclusion) = watch::channel(first);
         let loops = spec.probes().filter_map(|(kind, probe)| {
             // The managers have rejected any check that does not parse.
@@ -125,11 +142,34 @@ impl Probes {
         let listening = is_opening.then(|| {
             let (runtime, running, sender) = (Arc::clone(runtime), running.clone(), sender.clone());
             AbortOnDropHandle::new(shoal_spawn::spawn(async move {
-                runtime.listening(&running, AWAITED_LISTEN_MAX).await;
+                crate::listening::wait(&*runtime, &running, AWAITED_LISTEN_MAX).await;
                 sender.send_modify(|known| known.is_opening = false);
             }))
         });
-        Self { conclusion, _loops: loops.chain(opening).chain(listening).collect() }
+        let published = Self::watch_published(runtime, task, running, awaited, sender.clone());
+        Self {
+            conclusion,
+            _loops: loops.chain(opening).chain(listening).chain(published).collect(),
+        }
+    }
+
+    fn watch_published(
+        runtime: &Arc<dyn TaskRuntime>,
+        task: &Task,
+        running: &Running,
+        awaited: Option<AwaitedPorts>,
+        sender: watch::Sender<Conclusion>,
+    ) -> Option<AbortOnDropHandle<()>> {
+        let targets = Some(task.tcp_targets()).filter(|targets| !targets.is_empty())?;
+        let conclude = move |listening_ports, awaited_port| {
+            sender.send_if_modified(|known| {
+                let now = Conclusion { awaited_port, listening_ports, ..known.clone() };
+                std::mem::replace(known, now) != *known
+            });
+        };
+        let (runtime, running) = (Arc::clone(runtime), running.clone());
+        let watch = published_ports::watch(runtime, running, targets, awaited, conclude);
+        Some(AbortOnDropHandle::new(shoal_spawn::spawn(watch)))
     }
 
     pub(crate) fn conclusion(&self) -> Conclusion {

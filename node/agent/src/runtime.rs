@@ -9,6 +9,7 @@ use shoal_model::secret::TaskFile;
 use shoal_model::spec::PortConfig;
 use shoal_model::task::{ContainerStatus, NestedVolume};
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Why the runtime could not do something.
@@ -88,6 +89,14 @@ impl Running {
     pub(crate) const fn status(&self, container_id: ContainerId) -> ContainerStatus {
         ContainerStatus { container_id, pid: self.pid, exit_code: 0, has_volumes: self.has_volumes }
     }
+}
+
+/// The sockets of a container that others can reach. Those on loopback don't count.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listeners {
+    pub tcp_ports: BTreeSet<u16>,
+    /// It has neither a TCP nor a UDP socket that waits for peers.
+    pub is_empty: bool,
 }
 
 /// How a container ended.
@@ -222,9 +231,10 @@ pub trait TaskRuntime: Send + Sync + 'static {
         known_kill: Option<MemoryKill>,
     ) -> Result<ContainerChange, RuntimeError>;
 
-    /// Waits until a container that has just started listens on some port or ends, for at most
-    /// `limit`.
-    async fn listening(&self, _running: &Running, _limit: Duration) {}
+    /// Where a running container listens. `None` if that can't be read, as after its end.
+    async fn listeners(&self, _running: &Running) -> Option<Listeners> {
+        None
+    }
 
     /// Probes a running container once, for at most `limit`.
     async fn probe(

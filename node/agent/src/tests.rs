@@ -3,6 +3,7 @@
 mod feed;
 mod lifecycle;
 mod prolongation;
+mod published_ports;
 mod route_ports;
 mod search;
 mod standstill;
@@ -80,6 +81,7 @@ struct FakeRuntime {
     /// Containers have a health check that fails in the end.
     sick: Mutex<bool>,
     fails_probes: Mutex<bool>,
+    listens_on: Mutex<BTreeSet<u16>>,
     metadata_rule_takes: Mutex<Duration>,
     /// A test holds the lock to play an engine that is busy with a volume.
     volumes: tokio::sync::Mutex<Vec<String>>,
@@ -95,6 +97,7 @@ impl FakeRuntime {
             start_fails_after: Mutex::default(),
             sick: Mutex::default(),
             fails_probes: Mutex::default(),
+            listens_on: Mutex::default(),
             metadata_rule_takes: Mutex::default(),
             volumes: tokio::sync::Mutex::default(),
         }
@@ -147,9 +150,9 @@ fn exit(exit_code: i32) -> Exit {
 
 #[async_trait]
 impl TaskRuntime for FakeRuntime {
-    /// The fake runtime's programs never listen on a port.
-    async fn listening(&self, _running: &Running, limit: Duration) {
-        tokio::time::sleep(limit).await;
+    async fn listeners(&self, _running: &Running) -> Option<crate::runtime::Listeners> {
+        let tcp_ports = self.listens_on.lock().clone();
+        Some(crate::runtime::Listeners { is_empty: tcp_ports.is_empty(), tcp_ports })
     }
 
     async fn close_cloud_metadata(&self, _closed: bool) {

@@ -29,4 +29,19 @@ own_spec() {
     soon is 6060 answers 80
 }
 
+slow_start() {
+    # Nothing ever listens on 9229.
+    shoal svc create --name web --stop-signal KILL -p 80:8080 -p 9229:9229 --update-order start-first \
+        --update-monitor 1s "${server[@]}"
+    shoal svc update -d --publish-rm 8080 --publish-add 80:9090 --env-add PORT=9090 \
+        --env-add 'FIRST=until [ -e /tmp/go ]; do sleep 0.1; done' web
+    soon has 'not ready: it does not listen on port 9090' shoal svc ps --no-trunc web
+    is 8080 answers 80
+    is updating state web
+
+    on worker1 within web touch /tmp/go
+    soon is completed state web
+    soon is 9090 answers 80
+}
+
 "$@"

@@ -1,6 +1,7 @@
 //! A new task of a service.
 
 use super::inputs::{Inputs, ReplicaKey};
+use crate::awaited_ports::awaited_ports;
 use crate::defaults::{probe_host, route_ports};
 use crate::expansion::container_of;
 use crate::volumes::anonymous;
@@ -87,6 +88,7 @@ impl<'a> TaskFactory<'a> {
     ) -> Option<Task> {
         let mut task = self.unfilled(place, desired, not_before);
         task.terms.inherits_from = anonymous::holder(self.inputs.state, &task).map(|old| old.id);
+        task.awaited_ports = awaited_ports(self.inputs.state, self.inputs.service, &task);
         if let Some(container) = container_of(self.inputs.state, self.inputs.service, &task).ok()? {
             task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
         }
@@ -136,6 +138,7 @@ impl<'a> TaskFactory<'a> {
             routed: !service.spec.routes.is_empty(),
             one_off: None,
             route_ports: self.route_ports.clone(),
+            awaited_ports: None,
             probe_host: self.probe_host.clone(),
             terms: self.terms,
             version: service.version_of_new_tasks(),

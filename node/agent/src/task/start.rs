@@ -107,7 +107,8 @@ impl Driver {
         if is_unchecked && task.needs_network() && self.local.has_clients(task, self.shared.now()) {
             // Other nodes learn of a task faster than most programs open their port, so wait
             // briefly for the program to listen before reporting it as running.
-            let listening = self.shared.runtime.listening(&running, LISTEN_WAIT_MAX);
+            let listening =
+                crate::listening::wait(&*self.shared.runtime, &running, LISTEN_WAIT_MAX);
             self.shared.leased(task, id, listening).await;
         }
         // The ports of the task's routes may have changed during the start.
