@@ -30,6 +30,10 @@ pub struct History {
     /// The [`SpecVersion::number_in_stack`] of the current version.
     #[serde(default, with = "Added::<10, 450>")]
     pub number_in_stack: Option<u64>,
+    /// The current version came from a rollback. This is set by a later change that makes no
+    /// version, such as scaling, because that may clear the service's update status.
+    #[serde(default, with = "Added::<11, 50>")]
+    pub is_rollback: bool,
 }
 
 /// One version of a spec.
@@ -82,7 +86,7 @@ impl History {
     /// Adds the version that ends `now`. The last completed one always stays, for `abort`.
     pub fn push(&mut self, version: SpecVersion, now: Timestamp) {
         (self.replaced, self.changed_at, self.author) = (version.number, Some(now), None);
-        self.number_in_stack = None;
+        (self.number_in_stack, self.is_rollback) = (None, false);
         self.earlier.push(version);
         let bytes =
             |all: &[SpecVersion]| codec::encode(all).map_or(usize::MAX, |bytes| bytes.len());

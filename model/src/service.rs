@@ -394,6 +394,27 @@ impl Service {
         }
     }
 
+    /// Whether the last change of the spec made no version: it changed only the number of replicas
+    /// or the registry credentials.
+    pub fn was_scaled_last(&self) -> bool {
+        let previous = self.previous_spec.as_deref();
+        previous.is_some_and(|previous| history::restored(previous, &self.spec) == self.spec)
+    }
+
+    /// The spec that a user's rollback returns to. For Shoal's clients, which are strict, that is
+    /// the previous version with the current replicas. Docker's clients undo the last change.
+    pub fn rollback_spec(&self, is_strict: bool) -> Option<ServiceSpec> {
+        let previous = self.previous_spec.as_deref()?;
+        Some(if !is_strict {
+            previous.clone()
+        } else if self.was_scaled_last() {
+            history::restored(&self.history.earlier.last()?.spec, &self.spec)
+        } else {
+            let registry_auth = previous.registry_auth.clone();
+            ServiceSpec { registry_auth, ..history::restored(previous, &self.spec) }
+        })
+    }
+
     /// The login with which a task of any version of the service pulls `image`.
     pub fn login_for(&self, image: &str) -> Option<crate::redacted::Redacted<String>> {
         crate::registry_login::for_image(image, self.specs())

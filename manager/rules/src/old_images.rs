@@ -4,7 +4,7 @@
 use crate::Failure;
 use shoal_model::ServiceSpec;
 use shoal_model::control::Steering;
-use shoal_model::control::request::SteerService;
+use shoal_model::control::request::{SteerService, UpdateService};
 use shoal_model::reference::Reference;
 use shoal_model::stack::StackVersion;
 use shoal_store::State;
@@ -28,6 +28,19 @@ pub fn check_steering(
     let Steering::RollBackTo(number) = request.steering else { return Ok(()) };
     let version = state.service(request.id).and_then(|service| service.version_shown_as(number));
     version.map_or(Ok(()), |version| check_spec(state, &version.spec, number, is_lost))
+}
+
+/// Refuses a rollback past a scaling if the images of the previous version are lost. Nodes keep
+/// those of the previous spec, which scaling replaces.
+pub fn check_rollback(
+    state: &State,
+    request: &UpdateService,
+    is_lost: &dyn Fn(&Reference) -> bool,
+) -> Result<(), Failure> {
+    let service = state.service(request.id).filter(|_| request.rollback && request.is_strict);
+    let version =
+        service.filter(|it| it.was_scaled_last()).and_then(|it| it.history.earlier.last());
+    version.map_or(Ok(()), |it| check_spec(state, &it.spec, it.shown_number(), is_lost))
 }
 
 /// Refuses a spec that names a lost image, unless the service has that image now.

@@ -382,15 +382,30 @@ fn refuse_taken_name(state: &State, id: ServiceId, name: &str) -> Result<(), Fai
     }
 }
 
-/// The spec that a rollback returns to.
-pub fn previous_spec(stored: &Service) -> Result<ServiceSpec, Failure> {
+/// The spec `old` of an earlier version, as the service gets it back. A secret returns to its old
+/// revision only if the data of that is kept.
+pub(crate) fn revived(state: &State, stored: &Service, old: &ServiceSpec) -> ServiceSpec {
+    let mut spec = pinned(state, old, Some(&stored.spec));
+    for (used, then) in spec.task.container.secrets.iter_mut().zip(&old.task.container.secrets) {
+        if state.may_keep_revision(stored, used.id, then.revision) {
+            used.revision = then.revision;
+        }
+    }
+    spec
+}
+
+/// The spec that a rollback returns to. `is_strict` is as in [`Service::rollback_spec`].
+pub fn previous_spec(stored: &Service, is_strict: bool) -> Result<ServiceSpec, Failure> {
     let name = &stored.spec.name;
     let status = stored.update_status.as_ref();
     let why = match status.filter(|status| status.state.is_rollback()) {
         Some(status) => format!("it is already running that spec ({})", status.message),
+        None if stored.was_scaled_last() => format!(
+            "scaling makes no version, so change the replicas with `shoal svc scale {name}=REPLICAS`"
+        ),
         None => "it has never been updated".to_owned(),
     };
-    stored.previous_spec.as_deref().cloned().ok_or_else(|| {
+    stored.rollback_spec(is_strict).ok_or_else(|| {
         Failure::precondition(format!(
             "service `{name}` has no previous spec to roll back to: {why}"
         ))
@@ -455,6 +470,8 @@ fn with_spec(stored: &Service, spec: ServiceSpec, replaces: bool, now: Timestamp
     if stored.spec != spec {
         service.previous_spec = Some(Box::new(service.set_spec(spec, false, now)));
     }
+    service.history.is_rollback |= service.history.replaced == stored.history.replaced
+        && stored.update_status.as_ref().is_some_and(|status| status.state.is_rollback());
     // Any change resumes an update that a failure has paused, and clears the status of an update
     // that has ended.
     let is_paused = |status: &UpdateStatus| status.state.is_paused() && !status.held;

@@ -8,12 +8,12 @@ use shoal_model::control::request::{
 };
 use shoal_model::control::{Deployed, ServiceView};
 use shoal_model::{Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
-use shoal_rules::Failure;
 use shoal_rules::crashes::Crashes;
 use shoal_rules::deployment::new_volumes;
 use shoal_rules::requests::service::{change, check_data, is_writer, warnings};
 use shoal_rules::service::{creation, live_service, removal};
 use shoal_rules::task::serves;
+use shoal_rules::{Failure, old_images};
 use shoal_store::State;
 
 impl Handler for ListServices {
@@ -62,6 +62,7 @@ impl Handler for UpdateService {
     /// Changes the spec. A repeated request does not apply the change twice.
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Call { context, state, repeated, .. } = call;
+        old_images::check_rollback(state, &self, &|image| context.lost_images.has(state, image))?;
         let is_current =
             |stored| context.store.same_spec(ObjectKey::Service(self.id), self.version, stored);
         context

@@ -7,6 +7,7 @@ mod defaults;
 mod guards;
 mod labels;
 mod networks;
+mod rollbacks;
 mod secrets;
 mod steering;
 mod volumes;

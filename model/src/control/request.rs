@@ -158,7 +158,8 @@ requests! {
         /// Try the spec on this percentage of the requests, and replace no task yet.
         canary: Option<u8>,
         /// Refuse a second writer of a volume even where Docker's clients only get a warning, as in
-        /// [`CreateService`].
+        /// [`CreateService`]. A rollback then returns to the previous version, and undoes no
+        /// scaling.
         #[serde(default, with = "Added::<10, 241>")]
         is_strict: bool,
     } -> ();

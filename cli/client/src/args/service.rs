@@ -26,7 +26,7 @@ pub(crate) enum ServiceCommand {
     Restart(WaitArgs),
     /// Move tasks until services are level over the nodes, one at a time and without downtime
     Rebalance(RebalanceArgs),
-    /// Revert a service to its previous spec, or to an earlier version
+    /// Revert a service to its previous version, or to an earlier one; the number of replicas stays
     Rollback(RollbackArgs),
     /// Pause, resume, promote or abort the update of a service
     #[command(subcommand)]
@@ -416,7 +416,7 @@ pub(crate) struct UpdateArgs {
     /// Replace all tasks even if nothing changed
     #[arg(long)]
     pub(crate) force: bool,
-    /// Roll back to the previous spec
+    /// Roll back to the previous version; the number of replicas stays
     #[arg(long)]
     pub(crate) rollback: bool,
     /// Start the new version beside the old one, send it this share of the routes' requests (e.g.
@@ -607,7 +607,7 @@ pub(crate) struct ScaleArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct RollbackArgs {
-    /// A version from `svc history`; the number of replicas stays
+    /// A version from `svc history` (default: the previous one)
     #[arg(long, value_name = "VERSION")]
     pub(crate) to: Option<u64>,
     /// Show what would change, where the tasks would run and whether they fit; change nothing

@@ -129,8 +129,8 @@ pub(super) fn review_service(sight: Sight<'_>, spec: &ServiceSpec) -> Result<(),
 
 pub(super) fn update_service(sight: Sight<'_>, request: &UpdateService) -> Result<(), Failure> {
     let stored = sight.service(request.id)?;
-    let wanted =
-        if request.rollback { stored.previous_spec.as_deref() } else { Some(&*request.spec) };
+    let previous = stored.rollback_spec(request.is_strict);
+    let wanted = if request.rollback { previous.as_ref() } else { Some(&*request.spec) };
     change_service(sight, stored, wanted)
 }
 
@@ -239,7 +239,7 @@ pub(super) fn plan(sight: Sight<'_>, request: &PlanChanges) -> Result<(), Failur
         let stored = sight.service(*id)?;
         let wanted = match roll_back_to {
             Some(number) => revived(stored, *number),
-            None => stored.previous_spec.as_deref().cloned(),
+            None => stored.rollback_spec(true),
         };
         let (_, check) = checks.open(stored.stack())?;
         wanted.iter().for_each(|spec| check.service(spec));

@@ -2,12 +2,15 @@
 
 use crate::deployment::dialect;
 use crate::second_writer::SpecChange;
-use crate::service::{live_service, pinned, previous_spec, try_out, update, written_specs};
+use crate::service::{
+    live_service, pinned, previous_spec, revived, try_out, update, written_specs,
+};
 use crate::volumes::{mount_changes, review};
 use crate::{Failure, detours, guards, labels, together, validate};
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{ReviewService, UpdateService};
-use shoal_model::{Service, ServiceSpec, Timestamp, Version};
+use shoal_model::history::{Rollout, SpecVersion, restored};
+use shoal_model::{Service, ServiceSpec, Timestamp, Version, level};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -56,32 +59,59 @@ pub fn change(
     Ok(actions)
 }
 
-/// Returns the service to its previous spec. `is_strict` is as in [`UpdateService`].
+/// Returns the service to its previous version, or for Docker's clients to its previous spec.
+/// `is_strict` is as in [`UpdateService`].
 pub fn roll_back(
     state: &State,
     stored: &Service,
     is_strict: bool,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
-    let previous = previous_spec(stored)?;
+    let mut previous = previous_spec(stored, is_strict)?;
     // Docker's clients expect that a second rollback undoes the first.
     if is_strict {
-        refuse_second_rollback(state, stored)?;
+        refuse_second_rollback(state, stored, &previous)?;
+        let revived = revived(state, stored, &previous);
+        if revived == stored.spec && previous != stored.spec && stored.was_scaled_last() {
+            return Err(Failure::precondition(format!(
+                "the previous version of service `{}` differs only in the data of a secret or \
+                 config, which can't be restored any more: set that data again",
+                stored.spec.name
+            )));
+        }
+        previous = revived;
     }
     mount_changes::check_rollback(state, &previous)?;
     update(state, stored, previous, true, now)
 }
 
-/// Refuses a rollback that would undo the last one. After a rollback of the service or of its
-/// stack, the previous spec is the one that was left.
-fn refuse_second_rollback(state: &State, stored: &Service) -> Result<(), Failure> {
+/// Whether the current version came from a rollback of the service or of its stack.
+fn is_rolled_back(state: &State, stored: &Service) -> bool {
     let history = &stored.history;
     let stack = stored.stack().and_then(|name| state.stack_by_name(name));
     let mut versions = stack.into_iter().flat_map(|stack| stack.versions());
-    let is_back = stored.update_status.as_ref().is_some_and(|status| status.state.is_rollback())
-        || versions.any(|it| it.restores.is_some() && Some(it.number) == history.number_in_stack);
-    let changes_tasks = stored.previous_spec.as_ref().is_some_and(|it| it.task != stored.spec.task);
-    let Some(left) = history.earlier.last().filter(|_| is_back && changes_tasks) else {
+    // Below feature level `V0_4`, scaling leaves no record of the rollback before it. Any return to
+    // an earlier version then counts as one.
+    let seems_so = || {
+        let is_current = |it: &SpecVersion| restored(&it.spec, &stored.spec) == stored.spec;
+        history.earlier.iter().any(is_current)
+            || history.earlier.last().is_some_and(|left| left.rollout == Rollout::Failed)
+    };
+    history.is_rollback
+        || stored.update_status.as_ref().is_some_and(|status| status.state.is_rollback())
+        || versions.any(|it| it.restores.is_some() && Some(it.number) == history.number_in_stack)
+        || (state.feature_level() < level::V0_4 && stored.was_scaled_last() && seems_so())
+}
+
+/// Refuses a rollback that would undo the last one, because `previous` is the version that was
+/// left.
+fn refuse_second_rollback(
+    state: &State,
+    stored: &Service,
+    previous: &ServiceSpec,
+) -> Result<(), Failure> {
+    let undoes_it = is_rolled_back(state, stored) && previous.task != stored.spec.task;
+    let Some(left) = stored.history.earlier.last().filter(|_| undoes_it) else {
         return Ok(());
     };
     let (name, number) = (&stored.spec.name, left.shown_number());

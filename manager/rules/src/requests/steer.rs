@@ -2,7 +2,7 @@
 //! a job now.
 
 use super::service::check_data;
-use crate::service::{live_service, pinned, update, written};
+use crate::service::{live_service, revived, update, written};
 use crate::volumes::mount_changes;
 use crate::volumes::protection::for_rollback;
 use crate::{Failure, canary};
@@ -136,15 +136,7 @@ fn restore(
     repeated: bool,
     now: Timestamp,
 ) -> Decision {
-    let old = history::restored(&version.spec, &stored.spec);
-    let mut spec = pinned(state, &old, Some(&stored.spec));
-    // A secret gets its old revision back only if one of `stored.specs()` has it, because the data
-    // is kept only for those specs.
-    for (used, then) in spec.task.container.secrets.iter_mut().zip(&old.task.container.secrets) {
-        if stored.specs().any(|kept| kept.task.revision_of(used.id) == Some(then.revision)) {
-            used.revision = then.revision;
-        }
-    }
+    let spec = revived(state, stored, &history::restored(&version.spec, &stored.spec));
     match for_rollback(state, &spec) == stored.spec {
         false => {
             let actions = update(state, stored, spec, true, now)?;

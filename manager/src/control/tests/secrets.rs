@@ -1,6 +1,7 @@
 //! Secrets: the contents of responses, the revisions that are kept, and the writes that the store
 //! refuses.
 
+use super::rollbacks::{complete, roll_back};
 use super::{World, spec};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
@@ -39,6 +40,21 @@ async fn new_data_keeps_the_users_pause_and_abort_restores_the_old() {
     world.ask(SteerService { id, steering: Steering::Abort }).await.unwrap();
     assert_eq!(world.service().await.service.spec.task.revision_of(ID), Some(1));
     assert_eq!(stored(&world).revision(1).data.0[0], 1);
+}
+
+#[tokio::test]
+async fn a_rollback_past_a_scaling_restores_the_old_data_or_is_refused() {
+    for (level, revision) in [(level::V0_3, 2), (level::V0_4, 1)] {
+        let world = with_user().await;
+        world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level)]).await.unwrap();
+        world.ask(update(&world, 2)).await.unwrap();
+        complete(&world).await;
+        let mut scaled = world.service().await.service.spec;
+        scaled.mode = shoal_model::ServiceMode::Replicated { replicas: 3 };
+        world.update(scaled, false).await.unwrap();
+        assert_eq!(roll_back(&world).await.is_ok(), revision == 1);
+        assert_eq!(world.service().await.service.spec.task.revision_of(ID), Some(revision));
+    }
 }
 
 #[tokio::test]

@@ -74,8 +74,7 @@ pub(super) fn check_references(
         let secret =
             state.secret_by_name(used.kind, &used.name).filter(|secret| secret.id == used.id);
         let secret = secret.ok_or(Rejection::NotFound(key))?;
-        let mut earlier = before.into_iter().flat_map(Service::specs);
-        let is_kept = earlier.any(|spec| spec.task.revision_of(used.id) == Some(used.revision));
+        let is_kept = before.is_some_and(|it| state.may_keep_revision(it, used.id, used.revision));
         if !is_kept && used.revision < secret.newest.number {
             return Err(invalid(key, "it has a newer version"));
         }
@@ -97,6 +96,18 @@ impl State {
         services.filter(move |it| {
             !it.pending_delete && (names(&it.spec) || it.stable_spec().as_ref().is_some_and(names))
         })
+    }
+
+    /// Whether the next spec of `service` may have this revision of a secret although there is a
+    /// newer one. The previous version counts too, because scaling replaces the previous spec.
+    pub fn may_keep_revision(&self, service: &Service, id: SecretId, revision: u64) -> bool {
+        let has_it = |spec: &ServiceSpec| spec.task.revision_of(id) == Some(revision);
+        let has_data =
+            || self.secret(id).is_some_and(|it| it.revision(revision).number == revision);
+        service.specs().any(has_it)
+            || (self.feature_level() >= shoal_model::level::V0_4
+                && service.history.earlier.last().is_some_and(|version| has_it(&version.spec))
+                && has_data())
     }
 
     /// The first reference of `spec` that matches no secret.

@@ -59,6 +59,12 @@ fn root_new_versions_roll_roll_back_or_arrive_in_place() {
 }
 
 #[test]
+fn root_a_rollback_passes_over_scaling() {
+    let script = script!("changes.sh", "scaled");
+    with_cluster(1, 0, async |test| play(test, script).await);
+}
+
+#[test]
 fn root_a_file_that_docker_runs_is_deployed_with_warnings() {
     let script = script!("stacks.sh", "odd_file");
     with_cluster(1, 0, async |test| play(test, script).await);

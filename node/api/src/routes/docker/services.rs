@@ -264,7 +264,8 @@ async fn update(
     if !rollback {
         warnings.extend(local_warnings(&api, &spec, Some(&stored.spec)).await);
     }
-    let next = if rollback { stored.previous_spec.as_deref() } else { Some(&*spec) };
+    let previous = stored.rollback_spec(is_strict);
+    let next = if rollback { previous.as_ref() } else { Some(&*spec) };
     if let Some(next) = next {
         warnings.extend(ask(&api, ReviewService { spec: Box::new(next.clone()), rollback }).await?);
         warnings.extend(review_new_volumes(&api, next).await?);
