@@ -6,9 +6,9 @@ use shoal_model::cluster::Redacted;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::secret::{Revision, SecretKind};
-use shoal_rules::Failure;
 use shoal_rules::requests::secret::update;
 use shoal_rules::secret::{check_unused, creation};
+use shoal_rules::{Failure, guards};
 use shoal_store::State;
 
 impl Handler for ListSecrets {
@@ -50,11 +50,14 @@ impl Handler for UpdateSecret {
 
 impl Handler for RemoveSecret {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self(id) = self;
+        let Self { id, is_strict } = self;
         let Some(secret) = call.state.secret(id) else {
             return if call.repeated { Ok(()) } else { Err(Failure::not_found("secret", id)) };
         };
         check_unused(call.state, secret)?;
+        if is_strict {
+            guards::secrets::check_removal(call.state, secret)?;
+        }
         let key = ObjectKey::Secret(id);
         call.context.propose(vec![StoreAction::Remove { key, version: None }]).await
     }

@@ -252,11 +252,13 @@ impl State {
 
     /// The routes of specs whose users are in the secret, or whose page is in the config.
     pub fn route_secret_users<'a>(&'a self, secret: &'a Secret) -> impl Iterator<Item = Route<'a>> {
-        let is_user = move |route: &Route<'_>| {
-            let pages = route.spec.options.page_configs().filter_map(|name| self.route_page(name));
-            pages.chain(self.route_secret(route.spec)).any(|used| used.id == secret.id)
-        };
-        self.own_routes().filter(is_user)
+        self.own_routes().filter(move |route| self.route_uses(route.spec, secret))
+    }
+
+    /// Whether the route names this secret or config.
+    pub fn route_uses(&self, route: &RouteSpec, secret: &Secret) -> bool {
+        let pages = route.options.page_configs().filter_map(|name| self.route_page(name));
+        pages.chain(self.route_secret(route)).any(|used| used.id == secret.id)
     }
 
     fn own<'a>(&'a self, id: ServiceId, spec: &'a RouteSpec) -> Option<Route<'a>> {

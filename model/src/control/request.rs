@@ -249,7 +249,12 @@ requests! {
         new_revision: bool,
     } -> ();
     /// Remove a secret or config that no service uses.
-    RemoveSecret(SecretId) -> ();
+    RemoveSecret {
+        id: SecretId,
+        /// Also refuse if the rollback of an unfinished update needs it.
+        #[serde(default, with = "Added::<11, 51>")]
+        is_strict: bool,
+    } -> ();
     /// Predicts the effect of these changes on each service that they touch. Nothing is written.
     #[derive(Default)]
     PlanChanges {

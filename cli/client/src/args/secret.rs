@@ -44,6 +44,9 @@ pub(crate) enum SecretCommand {
     /// Remove those that no service uses
     #[command(visible_alias = "remove")]
     Rm {
+        /// Remove it even if the rollback of an unfinished update or deployment needs it
+        #[arg(short, long)]
+        force: bool,
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },

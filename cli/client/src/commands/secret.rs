@@ -13,7 +13,7 @@ use crate::spec::removal::Flag;
 use serde_json::json;
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::secret::{Secret, SecretSpec};
-use shoal_wire::docker::settings::{AS_FIELDS, SecretSettings};
+use shoal_wire::docker::settings::{AS_FIELDS, STRICT, SecretSettings};
 use shoal_wire::docker::task_spec::FileReference;
 use shoal_wire::docker::value::{Base64, Created, Driver};
 use shoal_wire::v1::cluster::{UPDATE_CONFIG, UPDATE_SECRET, VersionQuery};
@@ -62,9 +62,9 @@ pub(super) async fn dispatch(
             })
             .await
         }
-        SecretCommand::Rm { names } => {
+        SecretCommand::Rm { force, names } => {
             for_each(&names, async |name| {
-                client.delete(&[path, name]).send().await?;
+                client.delete(&[path, name]).query(&[(STRICT, !force)]).send().await?;
                 print(&format!("{name}\n"))
             })
             .await

@@ -25,7 +25,8 @@ pub const AS_FIELDS: &str = "shoalFields";
 pub const CANARY: &str = "shoalCanary";
 
 /// A parameter of the routes that create and update a service. With it, a second writer of data is
-/// refused also where Docker's clients only get a warning.
+/// refused also where Docker's clients only get a warning, and a rollback undoes no scaling. The
+/// routes that remove a secret or config take it too, and then refuse one that a rollback needs.
 pub const STRICT: &str = "shoalStrict";
 
 words! {

@@ -69,7 +69,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
 
         Is::CreateSecret(request) => objects::create_secret(sight, request),
         Is::UpdateSecret(request) => objects::update_secret(sight, request),
-        Is::RemoveSecret(request) => objects::open_secret(sight, sight.secret(request.0)?).map(drop),
+        Is::RemoveSecret(request) => objects::open_secret(sight, sight.secret(request.id)?).map(drop),
 
         Is::GetStack(request) => stacks::look(sight, &request.0, Role::Viewer),
         // A version holds the file and the log of the builds.

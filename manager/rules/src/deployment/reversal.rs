@@ -17,7 +17,7 @@ use shoal_model::stack::{
     Deployment, DeploymentState, Fate, Member, MemberChange, Reversal, Role, Stack, Stage,
     StayReason,
 };
-use shoal_model::{Service, Timestamp};
+use shoal_model::{Service, ServiceSpec, Timestamp};
 use shoal_store::State;
 
 /// Records what the release of a member has done, which has turned the state `before` into `after`.
@@ -139,6 +139,24 @@ pub fn may_lead_back(state: &State, member: &Member) -> bool {
             is_unfinished(service) && service.rollout().failure_action == FailureAction::Rollback;
         rolls_back || service.canary().is_some() || is_one_off(&service.spec)
     })
+}
+
+/// The spec to which the service returns if its stack's deployment goes back. `None` if that can no
+/// longer happen, or would leave the service as it is.
+pub(crate) fn possible_target<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
+    let stack = state.stack_by_name(service.stack()?)?;
+    let members = &stack.deployment.members;
+    let member = members.iter().find(|it| it.id == Some(service.id) && it.fate.is_none())?;
+    let change = member.change.filter(|change| change.version == current_number(service))?;
+    // An update that has outlasted the deployment can still take it back.
+    let may_still_fail = |member: &Member| {
+        service_of(state, member).zip(member.change).is_some_and(|(other, change)| {
+            is_unfinished(other) && change.version == current_number(other)
+        })
+    };
+    let is_open = stack.current.state.is_running() || members.iter().any(may_still_fail);
+    let returns = is_open && !is_one_off(&service.spec) && !has_data(service, change);
+    Some(&numbered(service, change.returns_to.filter(|_| returns)?)?.spec)
 }
 
 /// Turns the deployment round, also one that has ended. `cause` is as in [`Reversal`].

@@ -6,6 +6,7 @@
 mod labels;
 pub mod nodes;
 pub mod replacement;
+pub mod secrets;
 pub mod services;
 mod spelling;
 mod stacks;

@@ -6,7 +6,9 @@ use super::{World, spec};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::Steering;
-use shoal_model::control::request::{CreateSecret, ListSecrets, SteerService, UpdateSecret};
+use shoal_model::control::request::{
+    CreateSecret, ListSecrets, RemoveSecret, SteerService, UpdateSecret,
+};
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
 use shoal_model::{Labels, Secret, SecretId, level};
 use shoal_store::consensus::Consensus as _;
@@ -86,6 +88,33 @@ async fn new_data_replaces_the_tasks_with_a_variable_even_if_files_are_rewritten
     world.ask(in_place(2)).await.unwrap();
     let service = world.service().await.service;
     assert_eq!((service.spec_version, service.spec.task.revision_of(ID)), (2, Some(2)));
+}
+
+#[tokio::test]
+async fn a_strict_removal_is_refused_only_until_the_update_has_completed() {
+    for (then, is_strict, is_removed) in [
+        ("nothing", true, false),
+        ("pause", true, false),
+        ("update again", true, false),
+        ("complete", true, true),
+        ("nothing", false, true),
+    ] {
+        let world = with_user().await;
+        let mut next = spec("web");
+        world.update(next.clone(), false).await.unwrap();
+        let id = world.service().await.service.id;
+        next.task.force_update += 1;
+        match then {
+            "pause" => world.ask(SteerService { id, steering: Steering::Pause }).await.unwrap(),
+            "update again" => world.update(next, false).await.unwrap(),
+            "complete" => complete(&world).await,
+            _ => {}
+        }
+        match world.ask(RemoveSecret { id: ID, is_strict }).await {
+            Ok(()) => assert!(is_removed, "{then}"),
+            Err(refusal) => assert!(!is_removed && refusal.message.contains("--force"), "{then}"),
+        }
+    }
 }
 
 fn creation() -> CreateSecret {

@@ -68,10 +68,10 @@ async fn a_secret_stays_while_a_backup_needs_it() {
     let world = with_volume(|_| {}).await;
     let policy = backup("/b", "backup");
     world.ask(change(VolumePolicy::default(), policy.clone())).await.unwrap();
-    let refusal = world.ask(RemoveSecret(SECRET)).await.unwrap_err();
+    let refusal = world.ask(RemoveSecret { id: SECRET, is_strict: false }).await.unwrap_err();
     assert!(refusal.message.contains("`shoal volume backup data --off`"), "{refusal}");
     world.ask(change(policy, VolumePolicy::default())).await.unwrap();
-    world.ask(RemoveSecret(SECRET)).await.unwrap();
+    world.ask(RemoveSecret { id: SECRET, is_strict: false }).await.unwrap();
 }
 
 #[tokio::test]

@@ -51,6 +51,26 @@ fn no_task_gets_the_new_version_before_its_dependency_is_ready() {
 }
 
 #[test]
+fn a_secret_is_needed_until_the_deployment_that_drops_it_has_ended() {
+    let mut world = deployed();
+    let items = vec![service("db", "1", &[]), service("web", "2", &[]), service("new", "1", &[])];
+    deploy(&mut world, items, DeployOptions::default());
+    world.settle();
+    world.starting.insert(world.service("new").id);
+    world.scale("new", 2);
+    world.wait(LONG);
+    assert_eq!(stages(&world), "Releasing Converged Converged Released");
+    let may_remove = |world: &World| {
+        let secret = world.state.secret_by_name(SecretKind::Secret, "key").unwrap();
+        shoal_rules::guards::secrets::check_removal(&world.state, secret).is_ok()
+    };
+    assert!(!may_remove(&world));
+    world.starting.clear();
+    world.wait(LONG);
+    assert!(may_remove(&world));
+}
+
+#[test]
 fn a_new_deployment_takes_over_from_a_stuck_one() {
     let mut world = deployed();
     hold_db(&mut world, "2");

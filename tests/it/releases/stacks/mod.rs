@@ -65,6 +65,12 @@ fn root_a_rollback_passes_over_scaling() {
 }
 
 #[test]
+fn root_a_secret_stays_while_a_rollback_needs_it() {
+    let script = script!("changes.sh", "rotation");
+    with_cluster(1, 0, async |test| play(test, script).await);
+}
+
+#[test]
 fn root_a_file_that_docker_runs_is_deployed_with_warnings() {
     let script = script!("stacks.sh", "odd_file");
     with_cluster(1, 0, async |test| play(test, script).await);

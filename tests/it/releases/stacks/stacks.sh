@@ -28,7 +28,7 @@ new_versions() {
     is "${before:?}" shoal ps -q
     is 'pw 5' shoal secret ls -f name=p --format '{{.Name}} {{.Revision}}'
     shoal svc update -d --config-rm pw web
-    shoal config rm pw
+    shoal config rm --force pw
     refused 'config not found: pw' shoal svc rollback web
 }
 
@@ -74,7 +74,7 @@ END
     refused '--env-rm `B` matches nothing; present: `A`' shoal svc update -d --env-rm B s_db
     shoal svc update -d --config-rm /choice --restart-window 1s s_db 2>said
     grep 'never reached' said
-    shoal config rm s_choice
+    shoal config rm --force s_choice
 }
 
 mounted_image() {

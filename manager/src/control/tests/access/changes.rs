@@ -154,7 +154,7 @@ async fn a_service_is_not_released_with_a_secret_that_has_become_anothers_since_
     spec.task.container.secrets.push(SecretRef::variable("LATE".to_owned(), SHOP.named("late")));
     as_dan(&world, SHOP.deployment(7, vec![item(spec)])).await.unwrap();
 
-    world.ask(RemoveSecret(SecretId::from_bits(7))).await.unwrap();
+    world.ask(RemoveSecret { id: SecretId::from_bits(7), is_strict: false }).await.unwrap();
     let mut theirs = SHOP.secret(8, SecretKind::Secret, "late");
     theirs.spec.labels = BANK.labels();
     world.ask(theirs).await.unwrap();
@@ -313,7 +313,10 @@ async fn a_watch_tells_nothing_of_another_stack_also_when_it_resumes() {
     let own = ["reset", "shop_data", "shop_key", "shop_net", "shop_page", "shop_web", "shop_web.1"];
     assert_eq!(Vec::from_iter(all), own);
     for stack in [SHOP, BANK] {
-        world.ask(RemoveSecret(SecretId::from_bits(stack.bits + 1))).await.unwrap();
+        world
+            .ask(RemoveSecret { id: SecretId::from_bits(stack.bits + 1), is_strict: false })
+            .await
+            .unwrap();
         world.ask(stack.service(stack.bits + 7, "new")).await.unwrap();
     }
     let removed = format!("removed {}", SecretId::from_bits(SHOP.bits + 1));

@@ -187,7 +187,7 @@ fn service_writes(stack: Stack) -> Vec<ControlRequest> {
         stack.network(NEW, "new").into(),
         ask::RemoveNetwork(NetworkId::from_bits(bits)).into(),
         stack.secret(NEW, SecretKind::Secret, "new").into(),
-        ask::RemoveSecret(page.id).into(),
+        ask::RemoveSecret { id: page.id, is_strict: false }.into(),
         ask::UpdateSecret { id: page.id, version, spec: page.spec, data: None, new_revision: true }
             .into(),
     ]

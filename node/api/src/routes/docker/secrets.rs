@@ -17,7 +17,7 @@ use shoal_model::secret::SecretKind;
 use shoal_model::{Secret, SecretId};
 use shoal_wire::docker::labels::HasSettings as _;
 use shoal_wire::docker::secret as wire;
-use shoal_wire::docker::settings::AS_FIELDS;
+use shoal_wire::docker::settings::{AS_FIELDS, STRICT};
 use shoal_wire::docker::value::Created;
 
 /// The prefix of Shoal's own routes. An update under it may change the data of a secret or config,
@@ -103,9 +103,14 @@ pub(crate) async fn update(
     Ok(StatusCode::OK.into_response())
 }
 
-async fn remove(State(api): State<Api>, uri: Uri, Path(text): Path<String>) -> ApiResult {
+async fn remove(
+    State(api): State<Api>,
+    uri: Uri,
+    Path(text): Path<String>,
+    params: Params,
+) -> ApiResult {
     let id = cluster::secret_id(&api, kind_of(&uri), &text).await?;
-    ask(&api, RemoveSecret(id)).await?;
+    ask(&api, RemoveSecret { id, is_strict: params.flag(STRICT) }).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
