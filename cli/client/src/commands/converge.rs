@@ -5,6 +5,7 @@ use crate::commands::explain::harmless;
 use crate::commands::reasons::Reasons;
 use crate::error::{CliError, INTERRUPTED, Result};
 use crate::wait::{Changes, Look, goes_on, retry, wait_until};
+use shoal_wire::docker::service::Service;
 use shoal_wire::v1::progress::{PROGRESS, Phase, Progress};
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -18,11 +19,51 @@ pub(crate) enum Goal {
     Rollback,
 }
 
+/// The change that a command has made, and waits for.
+#[derive(Clone, Copy)]
+pub(crate) struct Awaited {
+    goal: Goal,
+    /// The newest generation of the service's tasks that can be this change's own.
+    generation_max: u64,
+}
+
+impl Awaited {
+    pub(crate) const CREATION: Self = Self { goal: Goal::NewSpec, generation_max: 1 };
+
+    /// A change of the spec of `before`. It begins at most one generation.
+    pub(crate) const fn change_of(before: &Service, goal: Goal) -> Self {
+        Self { goal, generation_max: before.shoal.generation.saturating_add(1) }
+    }
+
+    /// The update that `service` already has.
+    pub(crate) const fn update_of(service: &Service, goal: Goal) -> Self {
+        Self { goal, generation_max: service.shoal.generation }
+    }
+
+    /// Whether a later change has replaced this one. The rollback of an update is its failure, and
+    /// is reported once it has ended.
+    fn is_overtaken(&mut self, progress: &Progress) -> bool {
+        let Some(current) = progress.generation else { return false };
+        // A change that has replaced no task has begun no generation.
+        self.generation_max = self.generation_max.min(current);
+        match current - self.generation_max {
+            0 => false,
+            1 => !(progress.is_rollback && self.goal == Goal::NewSpec),
+            _ => true,
+        }
+    }
+}
+
 /// Waits until the service has converged, or the user does not want to wait any longer: the service
 /// goes on then.
-pub(crate) async fn wait(client: &Client, service: &str, goal: Goal, quiet: bool) -> Result<()> {
+pub(crate) async fn wait(
+    client: &Client,
+    service: &str,
+    awaited: Awaited,
+    quiet: bool,
+) -> Result<()> {
     let command = format!("svc ps {service}");
-    match until_interrupted(wait_on(client, service, goal, quiet), &command).await {
+    match until_interrupted(wait_on(client, service, awaited, quiet), &command).await {
         // Ctrl-C during the wait counts as success, as in Docker's commands about one service.
         Err(CliError::Exit(INTERRUPTED)) => Ok(()),
         ended => ended,
@@ -46,7 +87,7 @@ pub(super) async fn until_interrupted(
     }
 }
 
-async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Result<()> {
+async fn wait_on(client: &Client, service: &str, mut awaited: Awaited, quiet: bool) -> Result<()> {
     let is_live = !quiet && std::io::stderr().is_terminal();
     let erase = || std::eprint!("{}", if is_live { "\r\x1b[K" } else { "" });
     let changes = Changes::watch(client, "service,task", Some(service)).await;
@@ -57,6 +98,13 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
         let progress = retry(client, || client.v1(&PROGRESS, &[service]).send()).await;
         let progress: Progress =
             progress.map_err(|error| goes_on(error, &format!("shoal svc ps {service}")))?;
+        if awaited.is_overtaken(&progress) {
+            erase();
+            return Err(CliError::NotConverged(format!(
+                "service {service}: another update has taken over\n\
+                 Next: `shoal svc history {service}` shows who has changed what."
+            )));
+        }
         for warning in progress.warnings.iter().filter(|text| warned.insert((*text).clone())) {
             erase();
             eprintln!("WARNING: {}", harmless(warning));
@@ -74,7 +122,7 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
             erase();
             eprint!("overall progress: {shown}");
         }
-        if let Some(text) = failure(service, goal, &progress) {
+        if let Some(text) = failure(service, awaited.goal, &progress) {
             erase();
             return Err(CliError::NotConverged(text));
         }
@@ -110,4 +158,40 @@ fn failure(service: &str, goal: Goal, progress: &Progress) -> Option<String> {
         (None, Phase::Failed) => format!("service {service}: {reason}"),
         (None, Phase::Converging | Phase::Settling | Phase::Converged) => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_later_generation_overtakes_a_change() {
+        // The service had generation 4. Each word is what one poll finds; `r` marks a rollback.
+        for (goal, polls, expected) in [
+            (Goal::NewSpec, "5 5", false),
+            (Goal::NewSpec, "5 6", true),
+            (Goal::NewSpec, "6", true),
+            (Goal::NewSpec, "4 4", false),
+            (Goal::NewSpec, "4 5", true),
+            (Goal::NewSpec, "5 6r", false),
+            (Goal::NewSpec, "6r", false),
+            (Goal::NewSpec, "5 7r", true),
+            (Goal::NewSpec, "none", false),
+            (Goal::Rollback, "5r 5r", false),
+            (Goal::Rollback, "5r 6", true),
+            (Goal::Rollback, "5r 6r", true),
+        ] {
+            let mut before = Service::default();
+            before.shoal.generation = 4;
+            let mut awaited = Awaited::change_of(&before, goal);
+            let is_overtaken = polls.split(' ').any(|word| {
+                awaited.is_overtaken(&Progress {
+                    generation: word.trim_end_matches('r').parse().ok(),
+                    is_rollback: word.ends_with('r'),
+                    ..Progress::default()
+                })
+            });
+            assert_eq!(is_overtaken, expected, "{polls}");
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use crate::args::service::{HistoryArgs, RolloutCommand, WaitArgs};
 use crate::client::Client;
-use crate::commands::converge::{self, Goal};
+use crate::commands::converge::{self, Awaited, Goal};
 use crate::commands::reasons::describe_failure;
 use crate::commands::{print, tasks, until_interrupted};
 use crate::error::{CliError, Result};
@@ -12,6 +12,7 @@ use crate::render::{human, plan};
 use crate::wait::{Changes, Look, retry, wait_until};
 use serde_json::{Value, json};
 use shoal_wire::docker::service::{Service, UpdateState};
+use shoal_wire::docker::settings::AS_FIELDS;
 use shoal_wire::v1::progress::TaskFailure;
 use shoal_wire::v1::service::{
     DIFF, DiffQuery, HISTORY, RUN_NOW, RUNS, Run, RunState, STEER, SteerAction, SteerQuery,
@@ -95,21 +96,21 @@ pub(super) async fn steer(
     action: SteerAction,
     to: Option<u64>,
 ) -> Result<()> {
+    let read = client.get(&["services", &args.service]).query(&[(AS_FIELDS, true)]);
+    let before: Option<Service> = if args.detach { None } else { Some(read.json().await?) };
     client.v1(&STEER, &[&args.service]).query(&SteerQuery { action, to }).send().await?;
     print(&format!("{}\n", args.service))?;
-    if args.detach {
-        return Ok(());
-    }
-    let service: Service = client.get(&["services", &args.service]).json().await?;
-    let goal = match service.update_status.map(|status| status.state) {
-        Some(
-            UpdateState::RollbackStarted
-            | UpdateState::RollbackPaused
-            | UpdateState::RollbackCompleted,
-        ) => Goal::Rollback,
-        _ => Goal::NewSpec,
+    let Some(before) = before else { return Ok(()) };
+    let awaited = match (action, before.update_status.as_ref().map(|status| status.state)) {
+        (SteerAction::Abort | SteerAction::Rollback, _) => {
+            Awaited::change_of(&before, Goal::Rollback)
+        }
+        (_, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused)) => {
+            Awaited::update_of(&before, Goal::Rollback)
+        }
+        _ => Awaited::update_of(&before, Goal::NewSpec),
     };
-    converge::wait(client, &args.service, goal, args.quiet).await
+    converge::wait(client, &args.service, awaited, args.quiet).await
 }
 
 /// `None` until the run has ended.

@@ -6,7 +6,7 @@ use crate::args::service::{
 };
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
-use crate::commands::converge::Goal;
+use crate::commands::converge::{Awaited, Goal};
 use crate::commands::pin::Pin;
 use crate::commands::{
     canary, converge, describe_each, explain, for_each, plan, print, registry, rollout, secret,
@@ -136,7 +136,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     }
     // The daemon makes up a name if the user has given none.
     let service = args.name.as_deref().unwrap_or(&id);
-    converge::wait(client, service, Goal::NewSpec, args.flags.quiet).await
+    converge::wait(client, service, Awaited::CREATION, args.flags.quiet).await
 }
 
 pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
@@ -265,15 +265,14 @@ async fn scale(client: &Client, args: ScaleArgs) -> Result<()> {
     let mut scaled = Vec::new();
     let all = for_each(&names, async |name| {
         let replicas = wanted[name];
-        change(client, name, Sending::default(), |spec| spec::mode::scale_by_hand(spec, replicas))
-            .await?;
-        scaled.push(name.to_owned());
+        let work = |spec: &mut ServiceSpec| spec::mode::scale_by_hand(spec, replicas);
+        scaled.push((name.to_owned(), change(client, name, Sending::default(), work).await?));
         print(&format!("{name} scaled to {replicas}\n"))
     });
     let all = all.await;
     if !args.detach {
-        for name in &scaled {
-            converge::wait(client, name, Goal::NewSpec, false).await?;
+        for (name, awaited) in &scaled {
+            converge::wait(client, name, *awaited, false).await?;
         }
     }
     all
@@ -296,13 +295,15 @@ async fn change(
     name: &str,
     how: Sending,
     work: impl Fn(&mut ServiceSpec) -> Result<()>,
-) -> Result<()> {
+) -> Result<Awaited> {
+    let goal = if how.rollback { Goal::Rollback } else { Goal::NewSpec };
     until_current(async || {
         let service = inspect_one(client, name).await?;
+        let awaited = Awaited::change_of(&service, goal);
         let mut spec = service.spec;
         work(&mut spec)?;
         let version = service.version.index;
-        Attempt::of(version, send(client, name, version, spec, how).await)
+        Attempt::of(version, send(client, name, version, spec, how).await.map(|()| awaited))
     })
     .await
 }
@@ -374,13 +375,12 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         return plan::show(client, &PlanRequest { services: vec![spec], ..Default::default() })
             .await;
     }
-    change(client, &args.service, how, work).await?;
+    let awaited = change(client, &args.service, how, work).await?;
     print(&format!("{}\n", args.service))?;
     if args.flags.detach == Some(true) {
         return Ok(());
     }
-    let goal = if args.rollback { Goal::Rollback } else { Goal::NewSpec };
-    converge::wait(client, &args.service, goal, args.flags.quiet).await?;
+    converge::wait(client, &args.service, awaited, args.flags.quiet).await?;
     if let Some(percent) = args.canary.filter(|_| !args.flags.quiet) {
         let name = &args.service;
         eprintln!(
@@ -393,7 +393,7 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
 }
 
 async fn restart(client: &Client, args: WaitArgs) -> Result<()> {
-    change(client, &args.service, Sending::default(), |spec| {
+    let awaited = change(client, &args.service, Sending::default(), |spec| {
         spec.task_template.force_update += 1;
         Ok(())
     })
@@ -402,7 +402,7 @@ async fn restart(client: &Client, args: WaitArgs) -> Result<()> {
     if args.detach {
         return Ok(());
     }
-    converge::wait(client, &args.service, Goal::NewSpec, args.quiet).await
+    converge::wait(client, &args.service, awaited, args.quiet).await
 }
 
 /// The ids of the networks that an update names.
@@ -426,10 +426,10 @@ async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
         return rollout::steer(client, &args, SteerAction::Rollback, to).await;
     }
     let how = Sending { rollback: true, ..Sending::default() };
-    change(client, &args.service, how, |_| Ok(())).await?;
+    let awaited = change(client, &args.service, how, |_| Ok(())).await?;
     print(&format!("{}\n", args.service))?;
     if args.detach {
         return Ok(());
     }
-    converge::wait(client, &args.service, Goal::Rollback, args.quiet).await
+    converge::wait(client, &args.service, awaited, args.quiet).await
 }

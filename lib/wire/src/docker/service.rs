@@ -190,6 +190,8 @@ objects! {
         last_run: Option<LastRun>,
         /// When the next run of a scheduled job is due.
         next_run: Option<Time>,
+        /// The `Generation` of the service's progress. Only with `shoalFields=true`.
+        generation: u64,
     }
 
     /// A run of a scheduled job that has begun.

@@ -54,6 +54,11 @@ objects! {
     omitempty {
         /// The requests so far, in words, if they speak against a release that is still judged.
         doubt: Option<String>,
+        /// Grows by one with each update or rollback that replaces the tasks. A scheduled job has
+        /// none.
+        generation: Option<u64>,
+        /// Whether the current generation comes from a rollback.
+        is_rollback: bool,
     }
 
     /// One of the two versions that run during a canary.

@@ -89,6 +89,7 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
             update_rules: service.rules().map(write_rules),
             last_run: service.runs.log.iter().rev().find_map(begun_run),
             next_run: next_run(service).map(rfc3339),
+            generation: if detail.shoal_fields { service.spec_version } else { 0 },
         },
     }
 }

@@ -2,6 +2,7 @@
 
 use super::variables::write_filling;
 use crate::task_list::Origin;
+use shoal_model::Service;
 use shoal_model::control::{
     CanaryHealth, CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange,
     StackSummary, StackView, TaskFailure, VersionProgress, VersionStanding,
@@ -34,6 +35,18 @@ pub(crate) fn progress(progress: ServiceProgress) -> progress::Progress {
         canary_health: progress.canary_health.map(canary_health),
         warnings: progress.warnings,
         doubt: progress.doubt.map(|score| score.to_string()),
+        generation: None,
+        is_rollback: false,
+    }
+}
+
+/// The progress of one service, with the update that it is about.
+pub(crate) fn progress_of(service: &Service, own: ServiceProgress) -> progress::Progress {
+    progress::Progress {
+        // The count of a scheduled job grows with each run.
+        generation: service.spec.schedule.is_none().then_some(service.spec_version),
+        is_rollback: service.update_status.as_ref().is_some_and(|it| it.state.is_rollback()),
+        ..progress(own)
     }
 }
 

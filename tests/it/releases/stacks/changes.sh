@@ -38,3 +38,21 @@ rotation() {
     soon is completed shoal svc inspect -f '{{.UpdateStatus.State}}' web
     shoal secret rm old
 }
+
+overtaken() {
+    gated
+    shoal svc update --env-add V=2 web 2>said &
+    waiting=$!
+    soon is '[V=2] 1' shown
+    shoal svc update -d --env-add V=3 web
+    if wait "$waiting"; then fail 'the overtaken update has succeeded'; fi
+    has 'another update has taken over' cat said
+
+    shoal svc update --env-add V=4 --update-parallelism 0 web &
+    waiting=$!
+    soon is '[V=4] 1' shown
+    shoal svc scale -d web=2
+    shoal svc update -d --label-add team=shop web
+    touch gate/3 gate/4
+    wait "$waiting"
+}

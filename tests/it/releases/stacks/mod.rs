@@ -71,6 +71,12 @@ fn root_a_secret_stays_while_a_rollback_needs_it() {
 }
 
 #[test]
+fn root_a_command_fails_if_another_update_overtakes_it() {
+    let script = script!("changes.sh", "overtaken");
+    with_cluster(1, 0, async |test| play(test, script).await);
+}
+
+#[test]
 fn root_a_file_that_docker_runs_is_deployed_with_warnings() {
     let script = script!("stacks.sh", "odd_file");
     with_cluster(1, 0, async |test| play(test, script).await);

@@ -81,8 +81,8 @@ async fn locked_stacks(api: Api, _: V1) -> ApiResult<Vec<wire::LockedStack>> {
 }
 
 async fn progress(api: Api, call: V1) -> ApiResult<Progress> {
-    let id = cluster::service(&api, &call.name).await?.service.id;
-    Ok(stack_out::progress(ask(&api, GetProgress(id)).await?))
+    let service = cluster::service(&api, &call.name).await?.service;
+    Ok(stack_out::progress_of(&service, ask(&api, GetProgress(service.id)).await?))
 }
 
 async fn status(api: Api, call: V1) -> ApiResult<wire::StackStatus> {
