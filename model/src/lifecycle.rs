@@ -2,6 +2,7 @@
 //! docs/reference/lifecycle.md.
 
 use crate::TaskId;
+use crate::codec::Added;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of [`crate::TaskStatus::anonymous_volumes`].
@@ -22,7 +23,7 @@ pub enum Lifecycle {
 }
 
 /// What the leader tells a node about the life of one task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TaskTerms {
     pub start_grace: StartGrace,
     /// The earlier task of the slot whose anonymous volumes this one gets, if that has ended on the
@@ -34,6 +35,10 @@ pub struct TaskTerms {
     /// Other services are updated once this task is ready, and may exit if they can't reach it. So
     /// without a check of its own, it first gets some time to listen on a port.
     pub is_awaited: bool,
+    /// The services that the task's service depended on when the task was made, also through
+    /// others. At a shutdown, their containers stop after this task's.
+    #[serde(default, with = "Added::<11, 54>")]
+    pub depends_on: Vec<String>,
 }
 
 /// How long a container that has never been healthy may fail its health check.

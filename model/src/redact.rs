@@ -399,7 +399,7 @@ impl Redact for Mount {
 
 impl Redact for Task {
     fn redacted(self) -> Self {
-        // Apart from its spec and its status, a task has only ids, addresses, numbers and times.
+        // Apart from its spec and its status, a task has only ids, names, addresses and numbers.
         Self { spec: self.spec.redacted(), status: self.status.redacted(), ..self }
     }
 }
@@ -590,6 +590,7 @@ impl Redact for StackView {
             reversal: self.reversal,
             canary: self.canary,
             without_images: self.without_images,
+            is_removing: self.is_removing,
             expiry: self.expiry,
         }
     }

@@ -26,6 +26,10 @@ pub const STACK_BYTES_MAX: u64 = 64 << 20;
 /// has it.
 pub const PREVIEW_LABEL: &str = "shoal.preview";
 
+/// The label of a task's container that has its [`crate::lifecycle::TaskTerms::depends_on`],
+/// separated by commas.
+pub const DEPENDS_ON_LABEL: &str = "shoal.task.depends-on";
+
 /// The most bytes of the items in one request, and so in one Raft entry. A larger item travels
 /// alone.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
@@ -55,6 +59,10 @@ pub struct Stack {
     /// The stack's dialect can change from Swarm's to Compose's, and never back.
     #[serde(default, with = "Setting::<10, 10>")]
     pub dialect: Dialect,
+    /// The leader is removing the stack's services, in the reverse order of their dependencies. A
+    /// preview has [`Expiry::is_removing`] instead.
+    #[serde(default, with = "Setting::<11, 52>")]
+    pub is_removing: bool,
 }
 
 /// Which defaults apply to the settings that a stack's file leaves out. The conversion of the file

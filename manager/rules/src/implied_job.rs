@@ -57,7 +57,7 @@ pub(crate) fn plan(state: &State, service: &Service, now: Moment) -> Vec<StoreAc
             ];
         }
         if task.terms.may_complete != may_complete && !task.status.state.is_terminal() {
-            let terms = TaskTerms { may_complete, ..task.terms };
+            let terms = TaskTerms { may_complete, ..task.terms.clone() };
             actions.push(written(Task { terms, ..Task::clone(task) }));
         }
     }

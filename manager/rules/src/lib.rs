@@ -16,7 +16,8 @@
 //!   tasks must listen.
 //! * `awaited_ports` says which published ports a task must open before it replaces another.
 //! * `deployment` has the steps of a stack's deployment, and their order.
-//! * `preview` says what a stack with an expiry may have, and `preview_removal` takes it apart.
+//! * `preview` says what a stack with an expiry may have. `stack_removal` takes a stack apart, in
+//!   the order of `stop_order`.
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a
 //!   [`Pass`].
 //! * [`clones`] says which machine is a node, if several have its key.
@@ -109,7 +110,6 @@ pub mod path_reports;
 pub mod platforms;
 pub mod port;
 pub mod preview;
-pub mod preview_removal;
 pub mod problems;
 pub mod progress;
 pub mod project_copies;
@@ -122,6 +122,8 @@ mod second_writer;
 pub mod secret;
 pub mod service;
 mod slow_start;
+pub mod stack_removal;
+mod stop_order;
 pub mod task;
 pub mod task_files;
 pub mod together;

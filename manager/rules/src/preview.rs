@@ -97,8 +97,12 @@ pub fn begin_removal(stack: &Stack, has_expired: bool) -> Option<StoreAction> {
 
 /// The change of a preview in a state that may be weeks old. It may have got more time since, or
 /// its name may be that of another stack by now. So its time begins anew, also if it was being
-/// removed.
+/// removed. The removal of any other stack stops too.
 pub fn after_recovery(stack: &Stack, now: Timestamp) -> Option<StoreAction> {
+    if stack.is_removing {
+        let stack = Stack { is_removing: false, ..stack.clone() };
+        return Some(StoreAction::Update(Object::Stack(Box::new(stack))));
+    }
     let Expiry { lifetime_ms, at, .. } = stack.expiry?;
     let lifetime = Duration::from_millis(lifetime_ms).max(RECOVERED_LIFETIME_MIN);
     let expiry = Some(Expiry::new(lifetime_ms, at.max(now.plus(lifetime))));

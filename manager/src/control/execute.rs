@@ -156,6 +156,7 @@ impl Context {
             ControlRequest::PromoteStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::AbortStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveStack(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::TearDownStack(it) => it.handle(call).await?.into_frames(),
         };
         Ok(frames)
     }

@@ -10,7 +10,7 @@ use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     AbortStack, DeployStack, GetProgress, GetStack, GetStackBasis, GetStackVersion,
     ListLockedStacks, ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack,
-    StageStack,
+    StageStack, TearDownStack,
 };
 use shoal_model::control::{
     Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView,
@@ -98,6 +98,7 @@ impl Handler for GetStack {
             reversal: stack.deployment.reversal.clone(),
             canary: canary::view(stack),
             expiry: stack.expiry,
+            is_removing: stack.is_removing,
         })
     }
 }
@@ -260,6 +261,15 @@ impl Handler for AbortStack {
 impl Handler for RemoveStack {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| Ok(removal(state, &self.0));
+        let ids = call.context.propose_decided(call.state, decide).await?;
+        discard(call.context, &ids).await;
+        Ok(())
+    }
+}
+
+impl Handler for TearDownStack {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok(shoal_rules::requests::stack::teardown(state, &self.0));
         let ids = call.context.propose_decided(call.state, decide).await?;
         discard(call.context, &ids).await;
         Ok(())

@@ -92,7 +92,7 @@ impl Reconciler for Deployer {
         for stack in state.stacks() {
             let has_work = stack.current.state.is_running()
                 || (self.has_seen_rollback && reversal::leading_member(state, stack).is_some());
-            if !has_work {
+            if !has_work || stack.is_removing {
                 continue;
             }
             self.author = advance(state, stack, now.in_this_term(), ids, &self.netfeeds, &mut pass);

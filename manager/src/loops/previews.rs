@@ -1,10 +1,10 @@
-//! The loop that removes previews when they expire. The decisions are in
-//! [`shoal_rules::preview_removal`].
+//! The loop that removes previews when they expire, and takes apart the stacks that are being
+//! removed. The decisions are in [`shoal_rules::stack_removal`].
 
 use crate::runner::Reconciler;
 use shoal_model::Timestamp;
-use shoal_model::stack::Expiry;
-use shoal_rules::{IdSource, Moment, Pass, preview, preview_removal};
+use shoal_model::stack::{Expiry, Stack};
+use shoal_rules::{IdSource, Moment, Pass, preview, stack_removal};
 use shoal_store::{Change, Entity, State};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(super) struct PreviewLoop {
     /// The last pass, with its steady time.
     last: Option<Moment>,
     first: Option<Moment>,
-    /// Whether the last pass has seen a preview that is being removed.
+    /// Whether the last pass has seen a stack that is being removed.
     is_removing: bool,
 }
 
@@ -50,9 +50,9 @@ impl Reconciler for PreviewLoop {
     const NAME: &'static str = "previews";
 
     fn ignores(&self, change: &Change, _: &State) -> bool {
-        let is_of_preview =
-            matches!(change.newest(), Some(Entity::Stack(stack)) if stack.expiry.is_some());
-        !is_of_preview && !self.is_removing
+        let is_watched = |stack: &Stack| stack.expiry.is_some() || stack.is_removing;
+        !matches!(change.newest(), Some(Entity::Stack(stack)) if is_watched(stack))
+            && !self.is_removing
     }
 
     fn reset(&mut self, _: &State) {}
@@ -65,12 +65,14 @@ impl Reconciler for PreviewLoop {
         let mut pass = Pass::default();
         self.is_removing = false;
         for stack in state.stacks() {
+            if stack.is_removing || stack.expiry.is_some_and(|expiry| expiry.is_removing) {
+                self.is_removing = true;
+                pass.actions.extend(stack_removal::next_steps(state, stack));
+                continue;
+            }
             let Some(expiry) = stack.expiry else { continue };
             let left = expiry.at.since(steady).max(Self::reprieve_left(expiry, first, now));
-            if expiry.is_removing {
-                self.is_removing = true;
-                pass.actions.extend(preview_removal::next_steps(state, stack));
-            } else if left.is_zero() {
+            if left.is_zero() {
                 pass.actions.extend(preview::begin_removal(stack, true));
             } else {
                 pass.wake_after(left);

@@ -118,6 +118,9 @@ pub struct StackView {
     /// The numbers of the versions that can't come back, because no node has one of their images.
     #[serde(default, with = "Added::<10, 454>")]
     pub without_images: Vec<u64>,
+    /// See the field of the same name in [`crate::stack::Stack`].
+    #[serde(default, with = "Added::<11, 53>")]
+    pub is_removing: bool,
 }
 
 /// The canary of a [`StackView`].

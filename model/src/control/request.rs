@@ -1,5 +1,7 @@
 //! The requests of the control API, each with the type of its response.
 
+mod steering;
+
 use super::builds::{BuildPlan, WantedBuild};
 use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{
@@ -35,6 +37,7 @@ use crate::{
     SecretId, ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId, level,
 };
 use serde::{Deserialize, Serialize};
+pub use steering::Steering;
 
 /// A request to the managers. Callers and handlers both take the response's type from here.
 pub trait Request: Into<ControlRequest> {
@@ -749,6 +752,9 @@ requests! {
         /// The lists of backups that earlier answers to this request have asked for.
         lists: crate::volume::earlier::EarlierLists,
     } -> Deployed;
+    /// As [`RemoveStack`], unless services of the stack depend on each other. The leader then first
+    /// removes them in the reverse order, and the stack's unused networks, secrets and configs.
+    TearDownStack(String) -> ();
 }
 
 impl ControlRequest {
@@ -757,6 +763,10 @@ impl ControlRequest {
         if let Self::SetAcmeSettings(SetAcmeSettings(settings)) = self {
             return settings.feature_level();
         }
+        let last_of_v0_3 = Row::ReviewNewVolumes;
+        if self.row() > last_of_v0_3 {
+            return level::V0_4;
+        }
         let last_of_v0_2 = Row::ListStacks;
         if self.row() > last_of_v0_2 {
             return level::V0_3;
@@ -764,25 +774,6 @@ impl ControlRequest {
         let last_of_baseline = Row::RemoveSilence;
         if self.row() > last_of_baseline { level::V0_2 } else { level::BASELINE }
     }
-}
-
-/// The action of a [`SteerService`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Steering {
-    /// No more tasks are replaced.
-    Pause,
-    Resume,
-    /// Returns to the last version that reached every task.
-    Abort,
-    /// Returns to the version with this number.
-    RollBackTo(u64),
-    /// Runs a scheduled job now.
-    Run {
-        /// Random, so that a repeated request makes one run.
-        request: u64,
-    },
-    /// Rolls the version of a canary out to all tasks.
-    Promote,
 }
 
 impl UpdateCluster {

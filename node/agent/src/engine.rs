@@ -655,6 +655,12 @@ fn config(task: &Task, deadline: Option<u64>) -> Result<ContainerConfig, Runtime
 fn labels(task: &Task) -> shoal_model::Labels {
     let mut labels = task.spec.container.labels.clone();
     labels.extend(task.stack().map(|stack| (STACK_LABEL.to_owned(), stack.to_owned())));
+    if !task.terms.depends_on.is_empty() {
+        labels.insert(
+            shoal_model::stack::DEPENDS_ON_LABEL.to_owned(),
+            task.terms.depends_on.join(","),
+        );
+    }
     let node_id = task.node_id.map(|id| id.to_string()).unwrap_or_default();
     for (key, value) in [
         ("com.docker.swarm.task", String::new()),

@@ -1,12 +1,18 @@
-//! Wall-clock time and random ids: the two things that this crate takes from outside on its own.
+//! Time and random ids: the two things that this crate takes from outside on its own.
 
 use rand::Rng as _;
 use shoal_model::{ContainerId, Timestamp};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// Now, by the wall clock.
 pub(crate) fn now() -> Timestamp {
     SystemTime::now().into()
+}
+
+/// The time since the boot, by the clock of fencing deadlines. If that can't be read, every
+/// deadline counts as over.
+pub(crate) fn boottime() -> Duration {
+    nix::time::ClockId::CLOCK_BOOTTIME.now().map_or(Duration::MAX, Duration::from)
 }
 
 /// A fresh container id.

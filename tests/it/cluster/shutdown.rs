@@ -3,7 +3,8 @@
 
 use crate::harness::flow::{self, Flow, PORT};
 use crate::harness::netcheck;
-use crate::harness::{TestCluster, eventually, with_cluster};
+use crate::harness::on_host::on_host;
+use crate::harness::{TestCluster, eventually, script, with_cluster};
 use nix::sys::signal::Signal;
 
 /// Notes its starts and its stop signal in the file `$1`. After that signal it runs on until
@@ -53,6 +54,18 @@ async fn wait_back(test: &TestCluster, node: &str) {
         (shown.starts_with("ready/active/") && !shown.contains("shut")).then_some(()).ok_or(shown)
     })
     .await;
+}
+
+#[test]
+fn root_services_stop_in_the_reverse_order_of_their_dependencies() {
+    with_cluster(1, 0, async |test| {
+        on_host(test, script!("shutdown.sh", "remove_and_deploy")).await;
+        test.cluster_mut().host_mut("manager1").unwrap().shut_down().await.unwrap();
+        assert_eq!(
+            std::fs::read_to_string(test.dir().join("stops")).unwrap(),
+            "reached\nweb\ndb\n"
+        );
+    });
 }
 
 #[test]

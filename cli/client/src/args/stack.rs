@@ -44,6 +44,8 @@ pub(crate) enum StackCommand {
         stack: String,
     },
     /// Remove the services, secrets, configs and networks of stacks; volumes stay
+    ///
+    /// Services stop in the reverse order of `depends_on`.
     #[command(visible_aliases = ["remove", "down"])]
     Rm {
         /// Do not wait for the tasks to end

@@ -85,10 +85,10 @@ pub const BUILD_LOG: Endpoint<BuildLog, ContentQuery> = Endpoint::new(
     "/stacks/{name}/build-log",
     "Returns the end of the logs of the builds of a version.",
 );
-pub const FORGET: Endpoint = Endpoint::new(
+pub const FORGET: Endpoint<(), ForgetQuery> = Endpoint::new(
     Method::Delete,
     "/stacks/{name}",
-    "Stops a stack's deployment and forgets its versions. Its services and other objects stay.",
+    "Stops a stack's deployment and forgets its versions. Without `ordered`, its services and other objects stay.",
 );
 
 words! {
@@ -380,7 +380,7 @@ objects! {
         canary: Option<StackCanary>,
         /// When a preview is removed, in RFC 3339.
         expires_at: Option<String>,
-        /// The removal of the preview has begun.
+        /// The leader is removing the stack.
         removing: bool,
     }
 
@@ -501,6 +501,16 @@ pub struct FilesQuery {
     pub path: String,
     /// The tag of the image, by which the client recognises the same files again.
     pub tag: String,
+}
+
+/// The parameters of [`FORGET`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ForgetQuery {
+    /// If services of the stack depend on each other, the leader first removes all its services in
+    /// the reverse order, and its unused networks, secrets and configs. The stack's status has
+    /// `Removing` meanwhile. This needs feature level 11.
+    pub ordered: Option<bool>,
 }
 
 /// The parameters of [`CONTENT`] and [`BUILD_LOG`].

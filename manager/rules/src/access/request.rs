@@ -86,6 +86,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         // The services of the stack may run whatever its images are named.
         Is::MayBuild(request) => stacks::open(sight, &request.0),
         Is::RemoveStack(request) => stacks::open(sight, &request.0),
+        Is::TearDownStack(request) => stacks::open(sight, &request.0),
 
         Is::RemoveVolume(request) => volumes::remove(sight, request.id),
         Is::CancelVolumeOperation(request) => volumes::open(sight, request.0).map(drop),

@@ -5,7 +5,7 @@ use crate::awaited_ports::awaited_ports;
 use crate::defaults::{probe_host, route_ports};
 use crate::expansion::container_of;
 use crate::volumes::anonymous;
-use crate::{implied_job, slow_start};
+use crate::{implied_job, slow_start, stop_order};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::lifecycle::TaskTerms;
 use shoal_model::route::Host;
@@ -38,6 +38,7 @@ impl<'a> TaskFactory<'a> {
                 inherits_from: None,
                 may_complete: implied_job::is_on_trial(inputs.state, inputs.service, inputs.now),
                 is_awaited: slow_start::is_awaited_server(inputs.state, inputs.service),
+                depends_on: Vec::new(),
             },
         }
     }
@@ -87,6 +88,7 @@ impl<'a> TaskFactory<'a> {
         not_before: Option<Timestamp>,
     ) -> Option<Task> {
         let mut task = self.unfilled(place, desired, not_before);
+        task.terms.depends_on = stop_order::dependencies(self.inputs.state, self.inputs.service);
         task.terms.inherits_from = anonymous::holder(self.inputs.state, &task).map(|old| old.id);
         task.awaited_ports = awaited_ports(self.inputs.state, self.inputs.service, &task);
         if let Some(container) = container_of(self.inputs.state, self.inputs.service, &task).ok()? {
@@ -140,7 +142,7 @@ impl<'a> TaskFactory<'a> {
             route_ports: self.route_ports.clone(),
             awaited_ports: None,
             probe_host: self.probe_host.clone(),
-            terms: self.terms,
+            terms: self.terms.clone(),
             version: service.version_of_new_tasks(),
             stack: service.stack.clone(),
         }

@@ -2,7 +2,7 @@
 
 use crate::deployment::reversal;
 use crate::variables::{record, taking};
-use crate::{Failure, access, preview};
+use crate::{Failure, access, preview, stop_order};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::Deployed;
 use shoal_model::control::request::{DeployStack, StageStack};
@@ -93,6 +93,23 @@ pub fn removal(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentId
     let removal = stack.map(|stack| StoreAction::Remove { key: stack.key(), version: None });
     let ids = stack.into_iter().flat_map(Stack::versions).map(|it| it.deployment_id);
     (removal.into_iter().chain(record::removal(state, name)).collect(), Vec::from_iter(ids))
+}
+
+/// Works like [`removal`], unless the stack's services have to stop in an order. The record then
+/// stays until the leader has [taken the stack apart](crate::stack_removal).
+pub fn teardown(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentId>) {
+    let is_ordered = |stack: &&Stack| {
+        stack.expiry.is_none() && (stack.is_removing || stop_order::matters(state, stack))
+    };
+    let Some(stored) = state.stack_by_name(name).filter(is_ordered) else {
+        return removal(state, name);
+    };
+    let mut stack = Stack { is_removing: true, ..stored.clone() };
+    if stack.current.state.is_running() {
+        stack.current.state = DeploymentState::Failed;
+        stack.deployment.error = Some("the stack was removed".to_owned());
+    }
+    (vec![StoreAction::Update(Object::Stack(Box::new(stack)))], Vec::new())
 }
 
 /// The write that keeps a deployer from exchanging staged parts between the check of a version and
@@ -268,6 +285,7 @@ mod tests {
             due_restarts: Default::default(),
             expiry: None,
             dialect: Default::default(),
+            is_removing: false,
         }
     }
 }

@@ -66,6 +66,11 @@ pub fn next_stack(
         let text = format!("stack `{name}` {what} while this one was prepared: deploy again");
         return Err(Failure::new(ErrorCode::Conflict, text));
     }
+    if before.is_some_and(|stack| stack.is_removing) {
+        return Err(Failure::precondition(format!(
+            "stack `{name}` is being removed: wait for that with `shoal stack rm {name}`, and deploy again"
+        )));
+    }
     canary::check_options(before, request)?;
     let mut current = StackVersion {
         number: 1,
@@ -123,6 +128,7 @@ pub fn next_stack(
         due_restarts,
         expiry: preview::expiry_after(state, request, steps.now)?,
         dialect: dialect::after(state, request)?,
+        is_removing: false,
     })
 }
 

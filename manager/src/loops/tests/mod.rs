@@ -25,6 +25,7 @@ mod room;
 mod route_defaults;
 mod running;
 mod scripts;
+mod stack_removals;
 mod stack_reversals;
 mod stacks;
 mod together;

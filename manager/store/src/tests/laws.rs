@@ -111,6 +111,7 @@ fn stack_action(state: &State, draft: &Draft) -> StoreAction {
                 due_restarts,
                 expiry,
                 dialect,
+                is_removing: false,
             };
             let write = if stored.is_some() { StoreAction::Update } else { StoreAction::Create };
             write(Object::Stack(Box::new(stack)))

@@ -90,7 +90,7 @@ pub(crate) fn status(view: StackView) -> wire::StackStatus {
         rollback_cause: view.reversal.and_then(|reversal| reversal.cause),
         canary: view.canary.map(canary),
         expires_at: view.expiry.map(|expiry| expiry.at.rfc3339()),
-        removing: view.expiry.is_some_and(|expiry| expiry.is_removing),
+        removing: view.is_removing || view.expiry.is_some_and(|expiry| expiry.is_removing),
     }
 }
 

@@ -446,6 +446,18 @@ impl Handler<Renew> for ContainerActor {
     }
 }
 
+/// Asks for the deadline of the last renewal, which no snapshot has.
+pub(crate) struct GetFencing;
+message!(GetFencing => Result<Option<Fencing>>);
+
+impl Handler<GetFencing> for ContainerActor {
+    type Result = Result<Option<Fencing>>;
+
+    fn handle(&mut self, _: GetFencing, _: &mut Self::Context) -> Self::Result {
+        Ok(self.record.config.fencing)
+    }
+}
+
 /// A client's streams.
 pub(crate) struct Attach(pub(crate) AttachOptions);
 message!(Attach => Result<AttachStreams>);

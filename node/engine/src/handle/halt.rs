@@ -4,27 +4,40 @@
 //! bring the containers back.
 
 use super::early_signal::EarlySignal;
-use crate::container::lifecycle::Halt;
+use super::stop_order::{KILL_WAIT_MIN, Turn, turns};
+use crate::container::lifecycle::{GetFencing, Halt};
 use crate::container::supervisor::{All, Entry};
 use crate::error::{Result, chain};
 use crate::handle::EngineHandle;
-use crate::info::ContainerStatus;
-use futures_util::future::{BoxFuture, join_all};
+use crate::info::{ContainerInfo, ContainerStatus};
+use futures_util::future::{BoxFuture, FutureExt as _, join_all};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::timeout;
-
-/// The least time that a killed container gets to disappear.
-const KILL_WAIT_MIN: Duration = Duration::from_secs(5);
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 impl EngineHandle {
     /// Stops every container, and refuses starts from now on. Gives up after `wait_max`, but never
-    /// before a container has had its own stop timeout.
+    /// before a container has had its own stop timeout. Within that time, a task stops after those
+    /// that depend on its service.
     pub fn stop_all(&self, wait_max: Duration) -> BoxFuture<'_, Result<()>> {
         self.engine.env.closing.store(true, Ordering::SeqCst);
         Box::pin(async move {
             let entries = self.engine.supervisor.send(All).await?;
-            join_all(entries.iter().map(|entry| self.halt(entry, wait_max))).await;
+            let infos: Vec<_> = entries.iter().map(Entry::info).collect();
+            // The grace period of a container that does not run extends no deadline.
+            let grace = |info: &ContainerInfo| match info.state.pid {
+                0 => Duration::ZERO,
+                _ => self.grace(info),
+            };
+            let all: Vec<_> = infos.iter().map(|info| (&info.config.labels, grace(info))).collect();
+            let turns = turns(&all, wait_max);
+            let ends: Vec<_> = entries.iter().map(|_| watch::Sender::new(false)).collect();
+            let halts = entries.iter().zip(&turns).zip(&ends).map(|((entry, turn), end)| {
+                let turn = Box::pin(self.await_turn(entry, turn, &ends));
+                self.halt(entry, wait_max, turn).map(|()| end.send_replace(true))
+            });
+            join_all(halts).await;
             Ok(())
         })
     }
@@ -37,26 +50,64 @@ impl EngineHandle {
                 let state = &entry.info().state;
                 state.pid != 0 && state.started_at < Some(boot)
             });
-            join_all(entries.iter().map(|entry| self.halt(entry, Duration::ZERO))).await;
+            let halt = |entry| self.halt(entry, Duration::ZERO, Box::pin(async {}));
+            join_all(entries.iter().map(halt)).await;
             Ok(())
         })
     }
 
-    async fn halt(&self, entry: &Entry, wait_max: Duration) {
+    fn grace(&self, info: &ContainerInfo) -> Duration {
+        match info.config.stop_timeout_s {
+            None => self.engine.env.options.stop_timeout,
+            Some(seconds) => u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs),
+        }
+    }
+
+    /// Waits for the `ends` of the containers that stop first, unless that would cost this one a
+    /// part of its grace period.
+    async fn await_turn(&self, entry: &Entry, turn: &Turn, ends: &[watch::Sender<bool>]) {
+        let others = turn.after.iter().filter_map(|index| ends.get(*index));
+        let others = join_all(others.map(|end| async move {
+            drop(end.subscribe().wait_for(|has_ended| *has_ended).await);
+        }));
+        // A fenced container is killed at the end of its lease, unless that is renewed.
+        let lease_runs_out = async {
+            while let Ok(Some(fencing)) = entry.ask(GetFencing).await {
+                let left = Duration::from_nanos(fencing.deadline_boottime_ns)
+                    .saturating_sub(crate::clock::boottime())
+                    .saturating_sub(self.grace(&entry.info()));
+                if left.is_zero() {
+                    return;
+                }
+                sleep(left).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            _ = others => return,
+            () = sleep(turn.wait_max) => {}
+            () = lease_runs_out => {}
+        }
+        tracing::info!(container_id = %entry.id, "a container stops before its dependants, so that it keeps its grace period");
+    }
+
+    /// Sends the stop signal once `turn` has come.
+    async fn halt(&self, entry: &Entry, wait_max: Duration, turn: BoxFuture<'_, ()>) {
         // The actor answers only once a start that is under way has finished, so a starting
         // container is stopped too.
         let Ok(Ok(shim)) = entry.address.send(Halt).await else {
             return;
         };
+        let began = Instant::now();
+        turn.await;
         let info = entry.info();
         if info.state.uncontrollable {
             return tracing::warn!(container_id = %entry.id, "a container that can't be controlled keeps running");
         }
-        let grace = match info.config.stop_timeout_s {
-            None => self.engine.env.options.stop_timeout,
-            Some(seconds) => u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs),
-        };
-        let rest = wait_max.saturating_sub(grace).max(KILL_WAIT_MIN);
+        let grace = self.grace(&info);
+        let rest =
+            wait_max.saturating_sub(began.elapsed()).saturating_sub(grace).max(KILL_WAIT_MIN);
         let mut snapshots = entry.snapshots.clone();
         for (signal, wait) in [(info.config.stop_signal_number(), grace), (libc::SIGKILL, rest)] {
             let early = EarlySignal::of(shim.pid(), signal);

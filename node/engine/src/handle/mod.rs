@@ -17,6 +17,7 @@ pub(crate) mod objects;
 pub(crate) mod observe;
 mod project_files;
 pub(crate) mod staging;
+mod stop_order;
 
 use crate::config::{ContainerConfig, Fencing, TerminalSize, signal};
 use crate::container::directory::{Rewire, Snapshot};

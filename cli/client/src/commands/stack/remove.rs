@@ -3,21 +3,26 @@
 use super::objects::{Object, check_name, of_stack, warn};
 use super::watch;
 use crate::client::Client;
+use crate::commands::converge::until_interrupted;
 use crate::commands::explain::harmless;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::volumes::set_aside;
 use crate::wait::{Changes, Look, retry, wait_until};
+use futures_util::future::try_join_all;
 use shoal_wire::docker::node::{Node, NodeState};
 use shoal_wire::docker::task::{Task, TaskState};
 use shoal_wire::v1::ErrorCode;
-use shoal_wire::v1::stack::FORGET;
+use shoal_wire::v1::stack::{FORGET, ForgetQuery, StackStatus};
 use shoal_wire::v1::volume::{LIST, Volume};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// How often the client looks whether a preview is gone.
-const PREVIEW_PERIOD: Duration = Duration::from_millis(250);
+/// The kinds of a stack's objects, in the order of their removal.
+const KINDS: [&str; 4] = ["service", "secret", "config", "network"];
+
+/// How often the client checks whether the leader has removed a stack.
+const REMOVAL_PERIOD: Duration = Duration::from_millis(250);
 
 /// The states in which a task may have a container.
 const ALIVE: RangeInclusive<TaskState> = TaskState::Assigned..=TaskState::Running;
@@ -25,25 +30,70 @@ const ALIVE: RangeInclusive<TaskState> = TaskState::Assigned..=TaskState::Runnin
 /// Removes a stack. If one object can't be removed, the others still are.
 pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result<()> {
     check_name(stack)?;
-    // The leader must forget the stack first, or a deployment in progress would create what is
-    // being removed. A preview's volumes are listed meanwhile, because their records are removed
-    // with the preview.
-    let (forgotten, before) =
-        tokio::join!(client.v1(&FORGET, &[stack]).raw().send(), volumes_of(client, stack));
-    forgotten?;
-    if is_being_removed(client, stack).await? {
-        print(&format!("Removing preview {stack} and the volumes that only it has used\n"))?;
+    // What the leader may remove is listed first, so that it can be named.
+    let (volumes, listed) = tokio::join!(
+        volumes_of(client, stack),
+        try_join_all(KINDS.map(async |kind| of_stack(client, &format!("{kind}s"), stack).await))
+    );
+    // The leader must forget the stack next, or a deployment in progress would create what is being
+    // removed.
+    forget(client, stack).await?;
+    let mut earlier = Vec::new();
+    if let Some(status) = removal(client, stack).await? {
+        let is_preview = status.expires_at.is_some();
+        print(&if is_preview {
+            format!("Removing preview {stack} and the volumes that only it has used\n")
+        } else {
+            format!("Removing stack {stack} in the reverse order of its dependencies\n")
+        })?;
         if detach {
             return Ok(());
         }
-        preview_gone(client, stack).await?;
-        return name_remaining_data(client, stack, &before.unwrap_or_default()).await;
+        until_interrupted(gone(client, stack), &format!("stack ps {stack}")).await?;
+        if is_preview {
+            return name_remaining_data(client, stack, &volumes.unwrap_or_default()).await;
+        }
+        earlier = listed?;
     }
+    remove_objects(client, stack, earlier, detach).await
+}
+
+/// Has the leader forget the stack, or begin to remove it in order.
+async fn forget(client: &Client, stack: &str) -> Result<()> {
+    // Scripts that call `docker` expect that the services are gone when the command returns.
+    if crate::program::program_name() != "docker" {
+        let query = ForgetQuery { ordered: Some(true) };
+        match client.v1(&FORGET, &[stack]).query(&query).raw().send().await {
+            // The daemon or the cluster's feature level is too old.
+            Err(CliError::Daemon {
+                code: ErrorCode::InvalidArgument | ErrorCode::FailedPrecondition,
+                ..
+            }) => {}
+            sent => return sent.map(drop),
+        }
+    }
+    client.v1(&FORGET, &[stack]).raw().send().await.map(drop)
+}
+
+/// Removes what is left of a stack. `earlier` has the objects of each kind from before the leader
+/// removed some.
+async fn remove_objects(
+    client: &Client,
+    stack: &str,
+    earlier: Vec<Vec<Object>>,
+    detach: bool,
+) -> Result<()> {
+    let mut earlier = earlier.into_iter();
     let mut errors = Vec::new();
     let mut is_empty = true;
-    for kind in ["service", "secret", "config", "network"] {
+    for kind in KINDS {
         let all = of_stack(client, &format!("{kind}s"), stack).await?;
-        is_empty &= all.is_empty();
+        let mut removed = earlier.next().unwrap_or_default();
+        removed.retain(|old| all.iter().all(|object| object.id != old.id));
+        for object in &removed {
+            print(&format!("Removing {kind} {}\n", object.name()))?;
+        }
+        is_empty &= all.is_empty() && removed.is_empty();
         let mut gone = Vec::new();
         for object in all {
             match remove_one(client, kind, &object).await {
@@ -69,17 +119,17 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
     if errors.is_empty() { Ok(()) } else { Err(CliError::Several(errors.join("\n"))) }
 }
 
-/// Whether the stack is a preview, which the leader takes apart by itself.
-async fn is_being_removed(client: &Client, stack: &str) -> Result<bool> {
+/// The stack's status, while the leader is taking it apart.
+async fn removal(client: &Client, stack: &str) -> Result<Option<StackStatus>> {
     match retry(client, || watch::status(client, stack)).await {
-        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Ok(false),
-        status => Ok(status?.removing),
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Ok(None),
+        status => Ok(Some(status?).filter(|status| status.removing)),
     }
 }
 
-async fn preview_gone(client: &Client, stack: &str) -> Result<()> {
-    wait_until(Changes::every(PREVIEW_PERIOD), async || {
-        Ok(if is_being_removed(client, stack).await? { Look::Pending } else { Look::Done(()) })
+async fn gone(client: &Client, stack: &str) -> Result<()> {
+    wait_until(Changes::every(REMOVAL_PERIOD), async || {
+        Ok(if removal(client, stack).await?.is_some() { Look::Pending } else { Look::Done(()) })
     })
     .await
 }

@@ -233,6 +233,7 @@ fn stack_writes(stack: Stack) -> Vec<ControlRequest> {
         ask::PromoteStack(name()).into(),
         ask::AbortStack(name()).into(),
         ask::RemoveStack(name()).into(),
+        ask::TearDownStack(name()).into(),
     ]
 }
 

@@ -154,7 +154,7 @@ impl Stack {
 /// them.
 pub(super) async fn with_stacks(stacks: &[Stack]) -> World {
     let world = World::new();
-    world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level::V0_3)]).await.unwrap();
+    world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level::V0_4)]).await.unwrap();
     let mut cluster = testing::cluster(ClusterSpec::default());
     cluster.worker_secret.secret = Redacted("password-of-root".to_owned());
     let node = testing::ready_node(NODE);

@@ -24,7 +24,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{
     AbortStack, DeployStack, GetProgress, GetStack, GetStackBasis, GetStackVersion,
     ListLockedStacks, ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack,
-    StageStack,
+    StageStack, TearDownStack,
 };
 use shoal_model::control::{Deployed, PlannedChange, ServiceView};
 use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
@@ -115,8 +115,12 @@ async fn build_log(api: Api, call: V1<wire::ContentQuery>) -> ApiResult<wire::Bu
     Ok(wire::BuildLog { text: text.to_owned() })
 }
 
-async fn forget(api: Api, call: V1) -> ApiResult<()> {
-    ask(&api, RemoveStack(call.name)).await
+async fn forget(api: Api, call: V1<wire::ForgetQuery>) -> ApiResult<()> {
+    if call.query.ordered == Some(true) {
+        ask(&api, TearDownStack(call.name)).await
+    } else {
+        ask(&api, RemoveStack(call.name)).await
+    }
 }
 
 async fn promote(api: Api, call: V1) -> ApiResult<()> {

@@ -1,39 +1,50 @@
-//! Takes an expired preview apart: first its services, then their data, networks and secrets, and
-//! last its record.
+//! Takes a stack apart: first its services, then a preview's data, then its networks and secrets,
+//! and last its record.
 //!
-//! Whatever something outside of the preview uses stays, as after `stack rm`. So does all data that
-//! the preview has not made, and what an operation has set aside for the user.
+//! Whatever something outside of the stack uses stays. So does all data that a preview has not
+//! made, and what an operation has set aside for the user.
 
 use super::preview::{has_made, may_name, outsiders};
+use super::task::is_on_down_node;
 use super::volumes::changes::update;
-use super::{network, secret, service};
+use super::{network, secret, service, stop_order};
 use shoal_model::command::StoreAction;
+use shoal_model::netstate::STACK_LABEL;
 use shoal_model::object::StoreObject;
 use shoal_model::stack::Stack;
 use shoal_model::volume::status::FormerData;
 use shoal_model::volume::{Fate, VolumePolicy};
-use shoal_model::{Network, Volume};
+use shoal_model::{Labels, Network, Service, Volume};
 use shoal_store::State;
 
-/// The next writes for a preview whose removal has begun. There are none while it waits for tasks
-/// or nodes.
+/// The next writes for a stack whose removal has begun. There are none while it waits for tasks or
+/// nodes.
 pub fn next_steps(state: &State, stack: &Stack) -> Vec<StoreAction> {
-    let name = Some(stack.name.as_str());
-    let services: Vec<_> = state.services().filter(|service| service.stack() == name).collect();
-    if !services.is_empty() {
-        let staying = services.into_iter().filter(|service| !service.pending_delete);
-        return staying.map(|stored| service::removal(stored)).collect();
+    let is_preview = stack.expiry.is_some();
+    // An admin takes an object out of `stack rm` by changing its label.
+    let is_own = |recorded: Option<&str>, labels: &Labels| {
+        recorded == Some(&stack.name)
+            && (is_preview || labels.get(STACK_LABEL) == Some(&stack.name))
+    };
+    let mut services = state.services_of_stack(&stack.name);
+    services.retain(|service| is_own(service.stack(), &service.spec.labels));
+    // The data of a preview can go only once no task may use it.
+    if services.iter().any(|service| is_preview || !waits_for_down_node(state, service)) {
+        let due = stop_order::due(state, stack, &services);
+        return due.into_iter().map(service::removal).collect();
     }
-    let volumes: Vec<_> = state.volumes().filter(|volume| goes(state, stack, volume)).collect();
+    let volumes = state.volumes().filter(|volume| is_preview && goes(state, stack, volume));
+    let volumes: Vec<_> = volumes.collect();
     if !volumes.is_empty() {
         return volumes.into_iter().filter_map(|volume| volume_step(state, volume)).collect();
     }
     let mut actions = Vec::new();
-    for own in state.networks().filter(|own| own.stack() == name && is_unused(state, own)) {
+    let networks = state.networks().filter(|own| is_own(own.stack(), &own.spec.labels));
+    for own in networks.filter(|own| is_unused(state, own)) {
         actions.extend(network::idle_leases(state, own));
         actions.push(removal(&**own));
     }
-    let secrets = state.secrets().filter(|own| own.stack() == name);
+    let secrets = state.secrets().filter(|own| is_own(own.stack(), &own.spec.labels));
     let unused = secrets.filter(|own| secret::check_unused(state, own).is_ok());
     actions.extend(unused.map(|own| removal(&**own)));
     if actions.is_empty() {
@@ -41,6 +52,12 @@ pub fn next_steps(state: &State, stack: &Stack) -> Vec<StoreAction> {
         actions.push(removal(stack));
     }
     actions
+}
+
+/// Whether a removed service remains only because a node that is down has tasks of it.
+fn waits_for_down_node(state: &State, service: &Service) -> bool {
+    let mut tasks = state.tasks_by_service(service.id).chain(state.one_offs_of(service.id));
+    stop_order::has_stopped(state, service) && tasks.any(|task| is_on_down_node(state, task))
 }
 
 fn removal(object: &impl StoreObject) -> StoreAction {
