@@ -48,8 +48,8 @@ fn gained_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) 
         && defaults::after_change(state, stored, spec, false).apply_to(spec);
     (gains && spec.update.stated_order().is_none()).then(|| {
         format!(
-            "`{}` has a route and no data, so from now on a new task starts before the old one stops: if two must \
-             never run at once, use `--update-order stop-first`, or `order: stop-first` in a stack file",
+            "`{}` has a route and no data, so from now on a new task starts before the old one stops: to stop the \
+             old one first, use `--update-order stop-first`, or `order: stop-first` in a stack file",
             spec.name
         )
     })
