@@ -70,6 +70,9 @@ struct Inner {
     feeds: BTreeMap<NodeId, Feed>,
     followers: BTreeMap<Topic, BTreeSet<NodeId>>,
     opened: u64,
+    /// The tasks in which each node's proxy had open requests at its last report, with the id of
+    /// the feed that has said so. They outlast that feed, because the requests do.
+    draining: BTreeMap<NodeId, (u64, BTreeSet<TaskId>)>,
 }
 
 /// One node's feed.
@@ -87,8 +90,6 @@ struct Feed {
     traffic: Option<NodeTraffic>,
     /// The peers that do not answer the node's probes.
     suspects: BTreeSet<NodeId>,
-    /// The tasks out of rotation that still have requests of the node's proxy.
-    draining: BTreeSet<TaskId>,
 }
 
 /// Updates queued for a node.
@@ -365,7 +366,6 @@ impl FeedTerm {
             announced: Version(0),
             traffic: None,
             suspects: BTreeSet::new(),
-            draining: BTreeSet::new(),
         };
         feed.complete(inner.handed_out);
         feed.wake.notify_one();
@@ -436,6 +436,10 @@ impl FeedTerm {
         // Progress wakes work for all nodes, so a repeated version must not count as such.
         if version > feed.applied {
             feed.applied = version;
+            // A new feed reports the open requests before its first version, if there are any.
+            if inner.draining.get(&node_id).is_some_and(|(feed_id, _)| *feed_id != id) {
+                inner.draining.remove(&node_id);
+            }
             drop(inner);
             self.progressed();
         }
@@ -487,8 +491,8 @@ impl FeedTerm {
         if !inner.catalogue.has_proxy(node_id) {
             tasks.clear();
         }
-        if let Some(feed) = inner.feeds.get_mut(&node_id).filter(|feed| feed.id == id) {
-            feed.draining = tasks;
+        if inner.feeds.get(&node_id).is_some_and(|feed| feed.id == id) {
+            inner.draining.insert(node_id, (id, tasks));
         }
     }
 
@@ -497,9 +501,14 @@ impl FeedTerm {
     pub(crate) fn draining(&self) -> BTreeSet<TaskId> {
         let state = self.store.view();
         let is_up = |id: &NodeId| state.node(*id).is_some_and(|node| !node.is_down());
-        let inner = self.lock();
-        let feeds = inner.feeds.iter().filter(|(id, feed)| !feed.draining.is_empty() && is_up(id));
-        feeds.flat_map(|(_, feed)| &feed.draining).copied().collect()
+        let reports = &mut self.lock().draining;
+        reports.retain(|id, (_, tasks)| !tasks.is_empty() && state.node(*id).is_some());
+        reports
+            .iter()
+            .filter(|(id, _)| is_up(id))
+            .flat_map(|(_, (_, tasks))| tasks)
+            .copied()
+            .collect()
     }
 
     /// Notes whom a node suspects.

@@ -108,6 +108,21 @@ fn a_task_that_is_to_stop_waits_for_the_proxy() {
 }
 
 #[test]
+fn open_requests_count_until_the_next_feed_of_their_proxy_has_reported() {
+    let mut fixture = fixture();
+    assert!(fixture.world.want(1, TaskState::Shutdown));
+    fixture.settle(3);
+    let (proxy, open) = (node_id(3), BTreeSet::from([TaskId::from_bits(1)]));
+    let term = &fixture.term;
+    term.drains(proxy, fixture.followers[&3].id, open.clone());
+    term.close(proxy, fixture.followers[&3].id);
+    let (id, _) = term.open(proxy);
+    assert_eq!(term.draining(), open);
+    assert!(term.applied(proxy, id, fixture.world.store.view().version()));
+    assert_eq!(term.draining(), BTreeSet::new());
+}
+
+#[test]
 fn only_a_proxy_is_believed_and_only_about_what_exists() {
     let fixture = fixture();
     let counted = TaskCounters { requests: 5, errors: 1 };
