@@ -144,8 +144,9 @@ fn service(service: &Service) -> Option<NetService> {
 }
 
 fn routed(state: &State, service: &Service) -> Option<NetRouted> {
-    let tasks =
-        || state.tasks_by_service(service.id).filter(|task| !task.status.state.is_terminal());
+    // The record is not computed again when a task without an address changes.
+    let has_address = |task: &Task| !task.status.state.is_terminal() && !task.endpoints.is_empty();
+    let tasks = || state.tasks_by_service(service.id).filter(|task| has_address(task));
     let canaries = tasks().filter(|task| service.is_canary(task) && in_rotation(state, task));
     let ports = route_ports(state, service);
     let earlier = tasks().filter(|task| task.spec_version < service.spec_version);
