@@ -126,6 +126,8 @@ export class Dashboard {
   /** Follows links by their texts, beginning with one of the navigation. */
   async visit(section: string, ...links: string[]) {
     await this.page.getByRole("navigation", { name: "Sections" }).getByText(section).click();
+    // The previous page stays until the browser has dispatched the change of the address.
+    await this.page.getByRole("heading", { level: 1, name: section }).waitFor();
     for (const name of links) await this.follow(name);
   }
 
