@@ -103,6 +103,8 @@ struct State {
     changes: u64,
     /// How many containers of each service have started.
     starts: BTreeMap<ServiceId, u64>,
+    /// When the starts that have begun will have ended.
+    starting_until: Duration,
 }
 
 /// The engine of one machine. Clones share it.
@@ -125,6 +127,11 @@ impl FakeEngine {
             random: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))),
             trace,
         }
+    }
+
+    /// Whether a container is being started, which the agent can't take back.
+    pub(crate) fn is_starting(&self, now: Duration) -> bool {
+        now <= self.state.borrow().starting_until
     }
 
     fn draw(&self, range: Range<u64>) -> u64 {
@@ -436,7 +443,12 @@ impl TaskRuntime for FakeEngine {
     }
 
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
-        self.spend(START_MS).await;
+        let delay = Duration::from_millis(self.draw(START_MS));
+        self.state.send_if_modified(|state| {
+            state.starting_until = state.starting_until.max(elapsed() + delay);
+            false
+        });
+        tokio::time::sleep(delay).await;
         self.get(id, |one| self.check_gates(one))??;
         let mut running = Running::unchecked(7);
         self.state.send_modify(|state| {

@@ -19,8 +19,8 @@
 //! # Deciding
 //!
 //! * `control` and `loops` both call the rules, and `loops` never imports `control`.
-//! * `loops` has the deployer, the orchestrator, the scheduler's loop, the allocator's loop, the
-//!   enforcer and the reaper. Each is a pure function of a view. They never call each other.
+//! * `loops` has the deployer, the orchestrator, the scheduler's loop, the allocator's loop and
+//!   the reaper. Each is a pure function of a view. They never call each other.
 //! * `runner` runs those loops, and also the ones for certificates, alerts, automation and roles. A
 //!   loop runs only on the leader. It starts with a full pass, then follows the watch queue, and
 //!   repeats the full pass at least every 30 s. Slow work, such as a request to another server,
@@ -29,8 +29,7 @@
 //!   (docs/explanations/task-model.md).
 //! * `loops::forecast` runs the loops on a copy of the store, to show a user what a change would
 //!   do.
-//! * `loops::rebalancer` replaces one running task at a time, and stops none before its successor
-//!   has proved itself.
+//! * `loops::rebalancer` asks the orchestrator to move one running task at a time.
 //! * `loops::judge` surveys the proxies while a release is judged or a route has failures, and
 //!   `shoal_rules::judge` draws the conclusions. These reach the orchestrator and the conditions
 //!   through `judgements`, in memory. Only the sums behind a verdict are stored.

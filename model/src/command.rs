@@ -91,6 +91,9 @@ pub enum StoreAction {
     },
     /// Every node supports this level: leaders may now propose it.
     RaiseFeatureLevel(u32),
+    /// Asks a task to stop, and records that [it is given up](crate::Task::is_given_up). Refused
+    /// unless its node is down. An unknown task is ignored.
+    GiveUp { task_id: TaskId },
 }
 
 impl StoreAction {
@@ -110,6 +113,7 @@ impl StoreAction {
             | Self::UseJoinToken { .. }
             | Self::SetNodeMesh { .. }
             | Self::RaiseFeatureLevel(_) => crate::level::BASELINE,
+            Self::GiveUp { .. } => crate::level::V0_4,
         }
     }
 }

@@ -102,6 +102,7 @@ pub mod placement;
 pub mod platform;
 pub mod probe;
 pub mod project_files;
+pub mod proof;
 mod protocol;
 pub mod query;
 pub mod quote;

@@ -10,6 +10,7 @@ use crate::{Labels, Meta, NodeId, NodeRole, RaftNodeId, Resources, ServiceId, Ti
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 /// A node with this label, whatever its value, keeps a WireGuard session with every other node.
 /// Others have sessions only where their networks need them, so a check of an empty cluster would
@@ -61,6 +62,21 @@ pub struct NodeSpec {
     pub role: NodeRole,
     /// Whether it takes tasks.
     pub availability: Availability,
+    /// How long a drain waits for replacements and jobs before it stops what is left, in
+    /// milliseconds. `None` means [`DRAIN_TIMEOUT_DEFAULT`], and 0 stops everything at once.
+    #[serde(default, with = "crate::codec::Setting::<11, 5>")]
+    pub drain_timeout_ms: Option<u64>,
+}
+
+/// The default of [`NodeSpec::drain_timeout_ms`].
+pub const DRAIN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(600);
+
+/// The times of a node's drain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Drain {
+    /// By the managers' clock.
+    pub began_at: Timestamp,
+    pub timeout: Duration,
 }
 
 /// A node's description of itself, sent when its session starts and on every change.
@@ -265,9 +281,24 @@ pub struct Node {
     /// The other machines that have this node's key, oldest first.
     #[serde(default, with = "crate::codec::Added::<10, 261>")]
     pub other_machines: Vec<OtherMachine>,
+    /// When the node's drain began. Read it with [`Self::drain`].
+    #[serde(default, with = "crate::codec::Added::<11, 6>")]
+    pub drained_at: Option<Timestamp>,
 }
 
 impl Node {
+    /// The node's drain, if its availability is `drain`. Below feature level 11, that counts from
+    /// the last change of the node.
+    pub fn drain(&self) -> Option<Drain> {
+        (self.spec.availability == Availability::Drain).then(|| Drain {
+            began_at: self.drained_at.unwrap_or(self.meta.updated_at),
+            timeout: self
+                .spec
+                .drain_timeout_ms
+                .map_or(DRAIN_TIMEOUT_DEFAULT, Duration::from_millis),
+        })
+    }
+
     /// Whether two machines were seen for this node, and it is not settled yet which one stays.
     pub fn is_cloned(&self) -> bool {
         self.other_machines.iter().any(|it| matches!(it.choice, Choice::Open | Choice::Chosen))

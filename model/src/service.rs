@@ -5,6 +5,7 @@ use crate::history::{self, History, Rollout, SpecVersion};
 use crate::lifecycle::Lifecycle;
 use crate::network::ServiceVip;
 use crate::probe::ProbeKind;
+use crate::proof::ProofTimes;
 use crate::route_defaults::{self, Defaults, Rules};
 use crate::schedule::{RunState, Runs};
 use crate::spec::{OnPartition, PortConfig, UpdateConfig, UpdateOrder};
@@ -285,11 +286,21 @@ impl Service {
         stable.map_or(self.history.shown_number(), SpecVersion::shown_number)
     }
 
-    /// The settings of the update or rollback in progress, with the defaults filled in.
+    /// The status of the update or rollback that is in progress or paused.
+    pub fn unfinished_update(&self) -> Option<&UpdateStatus> {
+        self.update_status.as_ref().filter(|it| it.state.is_moving() || it.state.is_paused())
+    }
+
+    /// The settings by which tasks are replaced now, with the defaults filled in: those of an
+    /// unfinished rollback, or else those of an update.
     pub fn rollout(&self) -> UpdateConfig {
-        let rolls_back =
-            self.update_status.as_ref().is_some_and(|status| status.state.is_rollback());
+        let rolls_back = self.unfinished_update().is_some_and(|it| it.state.is_rollback());
         if rolls_back { self.rollback_config() } else { self.update_config() }
+    }
+
+    /// The times for which a task of an update must serve.
+    pub fn proof_times(&self) -> ProofTimes {
+        ProofTimes { min_healthy_ns: self.rollout().min_healthy_ns(), window_ns: self.window_ns() }
     }
 
     /// The monitor window of a new task. The default one grows until the readiness probe can fail
@@ -374,9 +385,7 @@ impl Service {
 
     /// The last spec that reached every task, while an update is unfinished.
     fn last_good_spec(&self) -> Option<&ServiceSpec> {
-        let state = self.update_status.as_ref()?.state;
-        let version = self.history.last_completed()?;
-        (state.is_moving() || state.is_paused()).then_some(&*version.spec)
+        self.unfinished_update().and(self.history.last_completed()).map(|version| &*version.spec)
     }
 
     /// The spec that a failed update returns to. That is the previous one, unless the service has

@@ -446,7 +446,7 @@ const MONITOR_DEFAULT_NS: u64 = 5_000_000_000;
 
 /// The default time that a new task must serve before the update relies on it. It is long enough
 /// for a program to fail on its configuration, and short enough to wait for in every batch.
-const PROBATION_DEFAULT_NS: u64 = 2_000_000_000;
+const MIN_HEALTHY_DEFAULT_NS: u64 = 2_000_000_000;
 
 impl UpdateConfig {
     /// The order, unless the user has left it open.
@@ -472,13 +472,9 @@ impl UpdateConfig {
         if self.monitor_ns == 0 { MONITOR_DEFAULT_NS } else { self.monitor_ns }
     }
 
-    /// How long a new task must serve before the update relies on it.
-    pub const fn probation(&self) -> Duration {
-        Duration::from_nanos(if self.monitor_ns == 0 {
-            PROBATION_DEFAULT_NS
-        } else {
-            self.monitor_ns
-        })
+    /// The minimum healthy time: how long a new task must serve before the update relies on it.
+    pub const fn min_healthy_ns(&self) -> u64 {
+        if self.monitor_ns == 0 { MIN_HEALTHY_DEFAULT_NS } else { self.monitor_ns }
     }
 }
 

@@ -4,9 +4,10 @@ use crate::codec::{Added, Setting};
 use crate::lifecycle::{AnonymousVolume, Lifecycle, TaskTerms, slot_hostname};
 use crate::network::Endpoint;
 use crate::one_off::OneOff;
+use crate::proof::{Proof, ProofTimes};
 use crate::rank::{MemoryKill, Shortage};
 use crate::route::Host;
-use crate::spec::{NodeNetwork, OnPartition, PortConfig, Protocol, PublishMode};
+use crate::spec::{NodeNetwork, OnPartition, PortConfig, Protocol, PublishMode, RestartCondition};
 use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -323,6 +324,9 @@ pub struct TaskStatus {
     /// The last out-of-memory kill in any of the task's containers.
     #[serde(default, with = "Added::<10, 400>")]
     pub memory_kill: Option<MemoryKill>,
+    /// For how long the task has served. Only a task with [`Task::proof_times`] reports it.
+    #[serde(default, with = "Added::<11, 1>")]
+    pub proof: Proof,
 }
 
 /// Maximum length of [`TaskStatus::nested_volumes`].
@@ -468,6 +472,18 @@ pub struct Task {
     /// Set by the store. Read it with [`Self::stack`].
     #[serde(default, with = "Added::<9, 631>")]
     pub stack: crate::RecordedStack,
+    /// Set if the leader waits for the task to prove itself, because it was made during an update
+    /// or for a planned replacement. Its node then reports a [`TaskStatus::proof`].
+    #[serde(default, with = "Added::<11, 2>")]
+    pub proof_times: Option<ProofTimes>,
+    /// No node sends the unwanted task new connections, because its own node was down when it was
+    /// asked to stop or was given up. Set by the store, and never cleared.
+    #[serde(default, with = "Added::<11, 3>")]
+    pub skips_draining: bool,
+    /// The leader has stopped waiting for the task's node, so a replacement may start. Set by
+    /// [`StoreAction::GiveUp`](crate::command::StoreAction::GiveUp), and never cleared.
+    #[serde(default, with = "Added::<11, 4>")]
+    pub is_given_up: bool,
 }
 
 impl Task {
@@ -547,6 +563,34 @@ impl Task {
     pub fn unexpired_fence(&self) -> Option<Duration> {
         let until = self.not_before.filter(|_| self.status.state == TaskState::Orphaned)?;
         Some(until.since(self.status.at)).filter(|wait| !wait.is_zero())
+    }
+
+    /// Whether the task is a job with `restart: "no"`, such as a migration. Once it may have
+    /// started, nothing starts it again automatically.
+    pub fn runs_at_most_once(&self) -> bool {
+        self.of_job && self.spec.restart.condition == RestartCondition::None
+    }
+
+    /// Whether the task has used up the one attempt that run number `run` of its job has in its
+    /// slot. Its record must stay, even if the task was stopped.
+    pub fn is_spent(&self, run: u64) -> bool {
+        self.runs_at_most_once()
+            && self.spec_version == run
+            && self.desired < TaskState::Remove
+            && self.status.state >= TaskState::Assigned
+    }
+
+    /// Whether the task runs on when the timeout of a drain has passed, because nothing would start
+    /// its work again.
+    pub fn outlasts_drain(&self) -> bool {
+        self.runs_at_most_once() || self.one_off.is_some()
+    }
+
+    /// When a task that serves began to do so, by the managers' clock. For one that has crashed or
+    /// left rotation before, this is the last change of its record.
+    pub fn serving_since(&self) -> Timestamp {
+        let is_first_run = self.status.restarts == 0 && self.status.has_had_no_fault();
+        self.advanced_at.filter(|_| is_first_run).unwrap_or(self.meta.updated_at)
     }
 
     /// Whether the task is assigned to a node and not yet known to have ended.

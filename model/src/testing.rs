@@ -59,6 +59,7 @@ pub fn node(id: NodeId) -> Node {
         hold_until: None,
         logs_replaced_at: Vec::new(),
         other_machines: Vec::new(),
+        drained_at: None,
         data: Default::default(),
     }
 }
@@ -145,6 +146,9 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         terms: Default::default(),
         version: 0,
         stack: service.stack.clone(),
+        proof_times: None,
+        skips_draining: false,
+        is_given_up: false,
     }
 }
 

@@ -163,7 +163,7 @@ impl World {
                 let spec =
                     Box::new(NodeSpec { availability: Availability::Drain, ..node.spec.clone() });
                 let request = UpdateNode { id: node.id, version: node.meta.version, spec };
-                requests::node::update(state, &request, false, &|_| true, &[], &ids)
+                requests::node::update(state, &request, false, &|_| true, &[], now, &ids)
             }
             Operation::RemoveNode(index) => {
                 Ok(requests::node::removal(state, node(index), now, &ids))

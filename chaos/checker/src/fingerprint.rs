@@ -18,9 +18,12 @@ use crate::world::World;
 use shoal_agent::local_task::{HeldState, LocalTask};
 use shoal_manager::dispatcher::gate::{Gate, Held};
 use shoal_model::command::{Object, StoreAction};
+use shoal_model::proof::Proof;
 use shoal_model::service::UpdateStatus;
-use shoal_model::{Node, ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp};
-use shoal_rules::orchestrator::{ATTEMPTS_PER_PLACE, ended_badly};
+use shoal_model::{
+    Node, ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, fence,
+};
+use shoal_rules::orchestrator::{ATTEMPTS_PER_SLOT, ended_badly};
 use shoal_store::{accepts_report, holds_node};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::discriminant;
@@ -103,6 +106,12 @@ fn relevant_tasks(world: &World) -> Vec<&Task> {
             slot(other) == slot(task)
                 && (holds_node(other) || other.id > task.id && other.status.state.is_terminal())
         };
+        let is_taking_over = |other: &Task| {
+            slot(other) == slot(task)
+                && other.desired <= TaskState::Running
+                && other.proof_times.is_some()
+                && other.status.proof == Proof::None
+        };
         is_over
             && task.desired == TaskState::Shutdown
             && task.status.state >= TaskState::Assigned
@@ -110,6 +119,7 @@ fn relevant_tasks(world: &World) -> Vec<&Task> {
             && !(ended_badly(task) && task.spec_version == service.spec_version)
             && update.is_none_or(|update| task.meta.updated_at < update.started_at)
             && state.tasks().any(|other| is_succeeded(other))
+            && !state.tasks().any(|other| is_taking_over(other))
     };
     let mut tasks =
         Vec::from_iter(state.tasks().map(|task| &**task).filter(|task| !is_history(task)));
@@ -150,7 +160,12 @@ impl Fingerprint<'_> {
             let UpdateStatus { state, held, awaits_start, .. } = status;
             (discriminant(state), *held, *awaits_start)
         }));
-        self.add(state.heartbeats().down_limit.as_secs());
+        let node_timeout = state.heartbeats().down_limit.as_secs();
+        self.add(node_timeout);
+        // A new leader waits before it completes a rollback.
+        let is_rollback = service.unfinished_update().is_some_and(|it| it.state.is_rollback());
+        let leader = self.world.leader.as_ref().filter(|_| is_rollback);
+        self.add(leader.map(|it| (self.world.second - it.loops.since).min(node_timeout + 1)));
         let former = state.cluster().and_then(|cluster| cluster.former_fence);
         let former = former.filter(|_| self.world.configuration.is_fenced);
         self.add(former.map_or(0, |former| self.until(former.until)));
@@ -190,18 +205,29 @@ impl Fingerprint<'_> {
             terms: _,
             version: _,
             stack: _,
+            proof_times,
+            skips_draining,
+            is_given_up,
         } = task;
         let version = container::version_of(&spec.container.image);
         self.add((slot, node_id.map(|id| id.bits() as u64), spec_version, version));
         self.add((discriminant(on_partition), desired, monitor_ns.is_some()));
         self.status(status, monitor_ns.is_some());
+        let may_run = holds_node(task);
+        self.add((proof_times.is_some(), skips_draining, *is_given_up && may_run));
+        if may_run && *desired > TaskState::Running && !skips_draining {
+            // The wait for leases before the task is given up begins anew with each term.
+            let led_for = self.world.leader.as_ref().map(|it| self.world.second - it.loops.since);
+            let wait = self.world.store.heartbeats().lease + fence::MARGIN;
+            self.add(self.age(meta.updated_at).min(led_for.unwrap_or(0)).min(wait.as_secs()));
+        }
         let update = self.world.service().update_status.as_ref();
         let began = update
             .filter(|it| it.state.is_moving() || it.state.is_paused())
             .map(|it| it.started_at);
         let has_ended = status.state.is_terminal();
         self.add(began.map(|at| (meta.created_at >= at, has_ended && meta.updated_at >= at)));
-        if status.ready && *desired == TaskState::Running {
+        if status.ready && *desired == TaskState::Running && proof_times.is_none() {
             self.add(self.age(meta.updated_at).min(MONITOR_S));
         }
         match task.unexpired_fence() {
@@ -246,12 +272,13 @@ impl Fingerprint<'_> {
             listening_ports: _,
             anonymous_volumes: _,
             memory_kill: _,
+            proof,
         } = status;
-        self.add((state, ready, awaits_port, refusals.is_empty()));
+        self.add((state, ready, proof, awaits_port, refusals.is_empty()));
         if !state.is_terminal() {
             let crashes = exits.iter().filter(|exit| exit.is_crash()).count();
             self.add((
-                crashes.min(ATTEMPTS_PER_PLACE),
+                crashes.min(ATTEMPTS_PER_SLOT),
                 status.has_flapped(),
                 is_of_update && *restarts > 0,
             ));
@@ -373,7 +400,8 @@ impl Fingerprint<'_> {
             assignment.status.state.is_terminal(),
         ));
         self.status(status, assignment.monitor_ns.is_some());
-        if local.is_monitored(assignment, time.now()) {
+        // A new daemon begins to count anew.
+        if has_daemon && local.next_proof(assignment).is_some() {
             self.add(served_since.map(|since| (time.instant() - since).as_secs()));
         }
         self.add(held.as_ref().filter(|_| has_daemon).map(|held| match &held.state {

@@ -5,7 +5,6 @@ use shoal_manager::Reconciler;
 use shoal_manager::dispatcher::gate::Gate;
 use shoal_manager::dispatcher::leases::SessionLease;
 use shoal_manager::dispatcher::liveness::Liveness;
-use shoal_manager::loops::enforcer::Enforcer;
 use shoal_manager::loops::orchestrator::Orchestrator;
 use shoal_manager::loops::reaper::Reaper;
 use shoal_manager::loops::scheduler::SchedulerLoop;
@@ -26,13 +25,11 @@ const HORIZON: Duration = Duration::from_secs(3_600);
 pub(crate) enum Loop {
     Orchestrator,
     Scheduler,
-    Enforcer,
     Reaper,
 }
 
 impl Loop {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Orchestrator, Self::Scheduler, Self::Enforcer, Self::Reaper];
+    pub(crate) const ALL: [Self; 3] = [Self::Orchestrator, Self::Scheduler, Self::Reaper];
 }
 
 /// What one term of a leader remembers about the nodes.
@@ -65,7 +62,7 @@ pub(crate) struct Loops {
     /// The second at which the loops first saw each node down or removed.
     pub(crate) down_since: Vec<(NodeId, u64)>,
     /// By [`Loop`].
-    pub(crate) proposals: [Option<Rc<[StoreAction]>>; 4],
+    pub(crate) proposals: [Option<Rc<[StoreAction]>>; 3],
     /// The seconds until a loop wants its next pass.
     pub(crate) alarm: Option<u64>,
 }
@@ -112,7 +109,6 @@ impl Loops {
         let passes = [
             full_pass(&mut self.orchestrator, state, now, &ids),
             placed,
-            full_pass(&mut Enforcer::default(), state, now, &ids),
             full_pass(&mut self.reaper, state, now, &ids),
         ];
         let alarms = passes.iter().filter_map(|pass| pass.wake_after);

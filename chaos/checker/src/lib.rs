@@ -2,7 +2,7 @@
 //! of steps in a small cluster, and checks the invariants of [`shoal_guarantees`] after each step.
 //!
 //! The decisions are the product's: the store's `apply`, the rules for requests, the orchestrator,
-//! the scheduler, the enforcer, the reaper, the watchdog, the drain gate, the renewal of leases,
+//! the scheduler, the reaper, the watchdog, the drain gate, the renewal of leases,
 //! and the agent's state of each task. The checker supplies what surrounds them: a clock, sessions
 //! and containers. Raft is one log, and a change of the leader loses all that is not in the store.
 //!

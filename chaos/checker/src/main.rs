@@ -1,6 +1,8 @@
 //! The command line of the model checker. `cargo xtask model-check` builds and runs it.
 
-use shoal_checker::{Bounds, Configuration, Job, counterexample, full_check, run, search, triples};
+use shoal_checker::{
+    Bounds, Configuration, Job, counterexample, full_check, pairs, run, search, triples,
+};
 use shoal_guarantees::Disturbance;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -13,6 +15,7 @@ const FULL_CHECK_MAX: Duration = Duration::from_secs(29 * 60);
 
 const USAGE: &str = "\
 usage: cargo xtask model-check                            the full check
+       cargo xtask model-check pairs [CONFIGURATION…]     all pairs of disturbances, in a few minutes
        cargo xtask model-check CONFIGURATION              all triples of one configuration, however long that takes
        cargo xtask model-check CONFIGURATION DISTURBANCE… print the shortest counterexamples with these disturbances
        cargo xtask model-check sample FIRST COUNT         random runs with other seeds
@@ -28,6 +31,15 @@ fn main() -> ExitCode {
             first.parse::<u64>().ok().zip(count.parse().ok()).and_then(|(first, count)| {
                 let seeds = first..first.checked_add(count).filter(|_| count > 0)?;
                 Some(check(vec![Job::Sample(seeds)], None))
+            })
+        }
+        ["pairs", names @ ..] => {
+            let all: Option<Vec<_>> = match names {
+                [] => Some(Configuration::exhaustive()),
+                _ => names.iter().map(|name| Configuration::named(name)).collect(),
+            };
+            all.map(|all| {
+                check(all.into_iter().map(|it| Job::Search(it, pairs(1))).collect(), None)
             })
         }
         [name] => {

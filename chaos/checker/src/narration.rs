@@ -96,7 +96,7 @@ fn operation(before: &World, operation: Operation) -> String {
         Operation::ScaleDown => format!("shoal svc scale --detach web={}", replicas - 1),
         Operation::Pause => "shoal svc rollout pause web".to_owned(),
         Operation::Rollback => "shoal svc rollback --detach web".to_owned(),
-        Operation::Drain(index) => format!("shoal node drain --force {}", worker(index)),
+        Operation::Drain(index) => format!("shoal node drain --detach --force {}", worker(index)),
         Operation::RemoveNode(index) => format!("shoal node rm --force {}", worker(index)),
         Operation::SlowHeartbeats => {
             format!("shoal swarm update --dispatcher-heartbeat {SLOW_HEARTBEAT_S}s")

@@ -4,7 +4,7 @@ use crate::expectations::of_search;
 use crate::{
     Bounds, Configuration, DifferenceKind, Finding, Job, counterexample, pairs, run, search,
 };
-use shoal_guarantees::Disturbance::{CrashingUpdate, Drain, GoodUpdate, LeaderOutage};
+use shoal_guarantees::Disturbance::{Drain, LeaderChange};
 use shoal_guarantees::{Disturbance, Guarantee};
 
 fn named(name: &str) -> Configuration {
@@ -26,14 +26,14 @@ fn check(jobs: Vec<Job>) {
 
 #[test]
 fn a_search_reports_only_the_smallest_causes() {
-    let outcome = search(named("start-first/1"), &Bounds::Only(vec![GoodUpdate, Drain]), None);
+    let outcome = search(named("3/volume"), &Bounds::Only(vec![Drain, LeaderChange]), None);
     assert!(outcome.is_exhausted);
-    assert_eq!(outcome.findings, [finding(Guarantee::PlannedWorkKeepsCapacity, &[Drain])]);
+    assert_eq!(outcome.findings, [finding(Guarantee::GroupKeepsQuorum, &[Drain])]);
 }
 
 #[test]
 fn a_new_counterexample_and_a_listed_one_that_is_gone_both_differ_from_the_list() {
-    let (configuration, bounds) = (named("start-first/1"), Bounds::Only(vec![Drain]));
+    let (configuration, bounds) = (named("3/volume"), Bounds::Only(vec![Drain]));
     let outcome = search(configuration, &bounds, None);
     let kinds = |listed: &[Finding]| {
         let listed = Vec::from_iter(listed.iter().map(|row| (configuration, row.clone())));
@@ -41,28 +41,20 @@ fn a_new_counterexample_and_a_listed_one_that_is_gone_both_differ_from_the_list(
             of_search(&listed, (configuration, &bounds), &outcome).into_iter().map(|it| it.kind),
         )
     };
-    let [found, fixed] = [Guarantee::PlannedWorkKeepsCapacity, Guarantee::UpdateEnds]
-        .map(|it| finding(it, &[Drain]));
+    let [found, fixed] =
+        [Guarantee::GroupKeepsQuorum, Guarantee::UpdateEnds].map(|it| finding(it, &[Drain]));
     assert_eq!(kinds(&[found]), []);
     assert_eq!(kinds(&[fixed]), [DifferenceKind::New, DifferenceKind::Gone]);
 }
 
 #[test]
 fn a_counterexample_has_the_commands_that_repeat_it() {
-    let causes = [CrashingUpdate, LeaderOutage];
-    let text = counterexample(
-        named("start-first/1"),
-        &finding(Guarantee::BadVersionIsRolledBack, &causes),
-    )
-    .unwrap();
+    let found = finding(Guarantee::GroupKeepsQuorum, &[Drain]);
+    let text = counterexample(named("3/volume"), &found).unwrap();
     let commands =
         Vec::from_iter(text.lines().filter_map(|line| Some(line.split_once(" s $ ")?.1)));
-    let update = "shoal svc update --detach --image crashing:2 web";
-    assert_eq!(
-        commands,
-        [update, "shoal playground kill manager1", "shoal playground start manager1"]
-    );
-    assert!(text.ends_with("is still wanted, and that never changes\n"), "{text}");
+    assert_eq!(commands, ["shoal node drain --detach --force worker1"]);
+    assert!(text.ends_with("is stopped while another member is unavailable\n"), "{text}");
 }
 
 #[test]
@@ -75,8 +67,8 @@ fn every_listed_configuration_exists() {
 mod ci {
     use super::{Bounds, Configuration, Disturbance, Job, check, named, pairs};
     use Disturbance::{
-        CrashingUpdate, DaemonRestart, GoodUpdate, LatePlan, LateReport, LeaderChange, NodeRemoval,
-        Partition, ScaleDown, SlowerHeartbeats, UnreadyUpdate,
+        CrashingUpdate, DaemonRestart, Drain, GoodUpdate, LatePlan, LateReport, LeaderChange,
+        NodeRemoval, Partition, ScaleDown, SlowerHeartbeats, UnreadyUpdate,
     };
 
     fn only(name: &str, disturbances: &[Disturbance]) -> Job {
@@ -106,6 +98,7 @@ mod ci {
     fn known_races() {
         check(vec![
             only("start-first/1", &[CrashingUpdate, Partition]),
+            only("start-first/1", &[UnreadyUpdate, Drain]),
             only("start-first/2", &[CrashingUpdate, LateReport]),
             only("stop-first/1", &[GoodUpdate, DaemonRestart]),
             only("stop-first/1", &[LeaderChange, DaemonRestart]),

@@ -44,6 +44,11 @@ impl Time {
         Now { instant: self.instant(), wall: self.wall() }
     }
 
+    /// The second of the run at which the monotonic clock shows `at`.
+    pub(crate) fn second_of(at: Instant) -> u64 {
+        whole_seconds(at.saturating_duration_since(*BEGIN))
+    }
+
     /// The whole seconds from now until `at`. Zero if it has passed.
     pub(crate) fn until(self, at: Instant) -> u64 {
         whole_seconds(at.saturating_duration_since(self.instant()))

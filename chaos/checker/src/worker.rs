@@ -259,7 +259,11 @@ impl WorkerTask {
     fn next_event(&self, has_daemon: bool, is_renewed: bool) -> Option<u64> {
         match self.wait {
             Wait::Restart(at) if has_daemon => Some(at),
-            _ => self.program()?.next_event(is_renewed),
+            _ => {
+                let proof = self.local.next_proof(&self.assignment).filter(|_| has_daemon);
+                let event = self.program()?.next_event(is_renewed);
+                event.into_iter().chain(proof.map(Time::second_of)).min()
+            }
         }
     }
 
@@ -281,6 +285,7 @@ impl WorkerTask {
             None => {}
         }
         if has_daemon {
+            self.local.prove(&self.assignment, time.now());
             self.run(lease, time);
         }
     }

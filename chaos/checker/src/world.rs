@@ -15,6 +15,7 @@ use shoal_model::{Availability, Service, ServiceId, ServiceMode, TaskId, Version
 use shoal_rules::task::in_rotation;
 use shoal_store::State;
 use std::rc::Rc;
+use std::time::Duration;
 
 pub(crate) const SERVICE: ServiceId = ServiceId::from_bits(1);
 
@@ -236,6 +237,11 @@ impl World {
             },
             is_eligible: node.is_some_and(|node| node.spec.availability == Availability::Active),
             is_declared_down: node.is_none_or(|node| node.is_down()),
+            is_drain_overdue: node.and_then(|node| node.drain()).is_some_and(|drain| {
+                // Entries add nanoseconds to the clock.
+                let age = self.time().wall().since(drain.began_at) + Duration::from_millis(1);
+                age >= drain.timeout && self.disturbances.iter().any(|it| it.is_fault())
+            }),
         }
     }
 

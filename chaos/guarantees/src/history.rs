@@ -17,7 +17,8 @@ pub(crate) struct ProcessHistory {
     /// its slot, or the service was scaled down.
     pub(crate) was_unwanted: bool,
     /// No replacement can be expected to serve at its stop: the replacement has served and was
-    /// lost, or the task had to leave its node when no other could take it.
+    /// lost, or the task had to leave its node when no other could take it, or the drain's timeout
+    /// has passed.
     pub(crate) lacks_replacement: bool,
     /// Its node has had a fault since the process was last seen in rotation without one.
     pub(crate) was_out_of_contact: bool,
@@ -25,6 +26,18 @@ pub(crate) struct ProcessHistory {
     pub(crate) was_declared_down: bool,
     /// When it left rotation, so did or had more members of its group than the budget allows.
     pub(crate) exceeds_budget: bool,
+    /// How the version behaves that was wanted when the managers took the process out of rotation.
+    pub(crate) left_for: Option<Behavior>,
+    /// An update could have spared a task at that time.
+    pub(crate) could_be_spared: bool,
+    /// The update has been paused since the process left rotation.
+    pub(crate) was_paused: bool,
+    /// It left rotation during a pause, so not for the update.
+    pub(crate) left_paused: bool,
+    /// Its node has been drained or removed since the process was last in rotation.
+    pub(crate) was_evicted: bool,
+    /// It has served and no longer does, but the managers still have it in rotation.
+    pub(crate) is_failure_unseen: bool,
 }
 
 /// Whether a process gets new connections, or why it no longer does.
@@ -50,6 +63,9 @@ pub(crate) struct Stop<'a> {
     pub(crate) empties_slot: bool,
     /// How many other slots had been emptied like this, and have not served since.
     pub(crate) other_emptied_slots: u64,
+    /// An update has decided on this stop and was paused. Meanwhile a drain has emptied another
+    /// slot.
+    pub(crate) is_overtaken_by_drain: bool,
 }
 
 /// What is remembered about the service.
@@ -57,11 +73,13 @@ pub(crate) struct Stop<'a> {
 pub(crate) struct ServiceHistory {
     /// The slots whose serving task was stopped, and that have not served since. Sorted.
     emptied_slots: Vec<u64>,
+    /// Those of them that an update has emptied or taken over, and whether it has paused since.
+    emptied_by_update: Vec<(u64, bool)>,
     /// The replicas that were scaled away, and whose tasks have not been stopped yet.
-    surplus: u64,
+    pub(crate) surplus: u64,
     /// A fault has ended a serving task of a good version, and the service has not recovered yet.
     pub(crate) has_lost_good_task: bool,
-    /// The most slots that have served a good version at once, up to the wanted number.
+    /// The most slots that have served a good version in rotation at once, up to the wanted number.
     pub(crate) peak_capacity: u64,
     /// How many of those were stopped for a version that crashes, and have not recovered.
     pub(crate) tried_slots: u64,
@@ -123,7 +141,14 @@ impl History {
             if known.is_none() && seen.service.mode == Mode::Job {
                 self.service.job_runs = (self.service.job_runs + 1).min(2);
             }
-            let history = updated(known, process, seen);
+            let mut history = updated(known, process, seen, self.service.peak_capacity);
+            // The managers rely on a task until they hear that it has failed.
+            for (other, _) in self.processes.iter().filter(|(_, its)| its.is_failure_unseen) {
+                if other.slot == process.slot && other.task != process.task {
+                    history.lacks_replacement = true;
+                    history.could_be_spared &= !other.version.is_good();
+                }
+            }
             let was_running = known.filter(|known| !matches!(known.phase, Phase::Stopping(_)));
             if let Some(known) = was_running
                 && process.phase == Phase::Stopping(StopCause::Requested)
@@ -156,6 +181,10 @@ impl History {
         if previous.version != seen.service.version {
             (service.has_version_served, service.is_version_untried) = (false, false);
         }
+        // The update of a service without replicas is complete at once.
+        let was_due = previous.version != seen.service.version
+            || !matches!(previous.rollout, Rollout::None | Rollout::Completed);
+        service.is_version_untried |= was_due && seen.wanted() == 0;
     }
 
     /// Notes the processes that have stopped serving although the managers have not asked for it.
@@ -167,6 +196,7 @@ impl History {
                 matches!(phase, Some(Phase::Serving | Phase::Stopping(StopCause::Requested)));
             if before.serves() && !is_kept {
                 self.service.has_lost_good_task |= before.version.is_good();
+                self.processes[index].1.is_failure_unseen = true;
                 let same_slot = self
                     .processes
                     .iter_mut()
@@ -196,19 +226,40 @@ impl History {
             && !history.was_out_of_contact
             && !is_replaced;
         // A version that crashes can pass its readiness probe, and so take more slots than one.
-        if seen.service.version.behavior == Behavior::Crashes && process.version.is_good() {
+        let wanted = [history.left_for, Some(seen.service.version.behavior)];
+        if wanted.contains(&Some(Behavior::Crashes)) && process.version.is_good() {
             service.tried_slots += 1;
         }
-        let is_surplus = is_loss && service.surplus > 0;
+        let is_surplus = is_loss && !history.lacks_replacement && service.surplus > 0;
         service.surplus -= u64::from(is_surplus);
         let empties_slot = is_loss && !is_surplus;
         service.emptied_slots.retain(|slot| *slot != process.slot);
-        let other_emptied_slots = service.emptied_slots.len() as u64;
+        service.emptied_by_update.retain(|(slot, _)| service.emptied_slots.contains(slot));
+        // A paused update does not hold a drain up.
+        let is_drained = history.was_evicted;
+        let paused = service.emptied_by_update.iter().filter(|(_, paused)| is_drained && *paused);
+        // The two stop signals can arrive in either order.
+        let by_drain = service.emptied_slots.len() - service.emptied_by_update.len();
+        let is_overtaken_by_drain = history.was_paused && !is_drained && by_drain > 0;
+        let excused = if is_overtaken_by_drain { by_drain } else { paused.count() };
+        let other_emptied_slots = (service.emptied_slots.len() - excused) as u64;
         if empties_slot && !history.lacks_replacement {
             service.emptied_slots.push(process.slot);
             service.emptied_slots.sort_unstable();
+            let is_by_update =
+                !is_drained || (process.version != seen.service.version && !history.left_paused);
+            let slot = (process.slot, history.was_paused);
+            service.emptied_by_update.extend(is_by_update.then_some(slot));
+            service.emptied_by_update.sort_unstable();
         }
-        Stop { process, history, is_surplus, empties_slot, other_emptied_slots }
+        Stop {
+            process,
+            history,
+            is_surplus,
+            empties_slot,
+            other_emptied_slots,
+            is_overtaken_by_drain,
+        }
     }
 
     fn note_capacity(&mut self, seen: &Observation) {
@@ -223,10 +274,25 @@ impl History {
                 || seen.nodes.iter().any(|node| node.number == *slot && node.is_eligible)
         };
         service.emptied_slots.retain(|slot| is_awaited && exists(slot) && !serves(slot));
-        service.peak_capacity = service.peak_capacity.max(capacity).min(wanted);
+        // An update can take over a slot that a drain has emptied, and then pause because of it.
+        let is_paused = seen.service.rollout.is_paused();
+        let is_tried = |it: &&Process| it.version == seen.service.version && !it.version.is_good();
+        for process in seen.processes.iter().filter(|it| is_paused && is_tried(it)) {
+            let by_update = &mut service.emptied_by_update;
+            if let Err(place) = by_update.binary_search_by_key(&process.slot, |(slot, _)| *slot) {
+                by_update.insert(place, (process.slot, true));
+            }
+        }
+        service.emptied_by_update.retain_mut(|(slot, was_paused)| {
+            *was_paused |= is_paused;
+            service.emptied_slots.contains(slot)
+        });
+        // A program that gets no connections is no capacity that could be lost or restored.
+        let in_rotation = seen.slots_with(|it| it.serves_good_version() && it.is_in_rotation);
+        service.peak_capacity = service.peak_capacity.max(in_rotation).min(wanted);
         service.tried_slots =
             service.tried_slots.min(service.peak_capacity.saturating_sub(capacity));
-        service.has_lost_good_task &= capacity < wanted;
+        service.has_lost_good_task &= in_rotation < wanted;
         service.has_version_served |= seen.processes.iter().any(|process| {
             process.serves()
                 && process.version == seen.service.version
@@ -242,7 +308,12 @@ impl History {
     }
 }
 
-fn updated(known: Option<ProcessHistory>, process: &Process, seen: &Observation) -> ProcessHistory {
+fn updated(
+    known: Option<ProcessHistory>,
+    process: &Process,
+    seen: &Observation,
+    peak_capacity: u64,
+) -> ProcessHistory {
     let mut history = known.unwrap_or(ProcessHistory {
         phase: process.phase,
         rotation: Rotation::Never,
@@ -251,14 +322,25 @@ fn updated(known: Option<ProcessHistory>, process: &Process, seen: &Observation)
         was_out_of_contact: false,
         was_declared_down: false,
         exceeds_budget: false,
+        left_for: None,
+        could_be_spared: false,
+        was_paused: false,
+        left_paused: false,
+        was_evicted: false,
+        is_failure_unseen: false,
     });
     let is_down = seen.is_declared_down(process);
     history.phase = process.phase;
+    history.is_failure_unseen &= process.is_in_rotation && !process.serves();
     if process.is_in_rotation {
         history.rotation = Rotation::In;
         history.was_out_of_contact = false;
         (history.was_declared_down, history.exceeds_budget) = (false, false);
+        (history.left_for, history.could_be_spared, history.left_paused) = (None, false, false);
     } else if history.rotation == Rotation::In {
+        history.left_for = (!is_down).then_some(seen.service.version.behavior);
+        history.left_paused = seen.service.rollout.is_paused();
+        history.could_be_spared = seen.can_spare_a_task(peak_capacity);
         history.rotation = if is_down { Rotation::GivenUp } else { Rotation::Left };
         let budget = seen.service.parallelism;
         history.exceeds_budget = seen.service.is_group()
@@ -269,14 +351,18 @@ fn updated(known: Option<ProcessHistory>, process: &Process, seen: &Observation)
     if history.rotation == Rotation::Left && process.phase == Phase::Starting {
         history.rotation = Rotation::Never;
     }
+    history.was_paused = history.rotation == Rotation::Left
+        && (history.was_paused || seen.service.rollout.is_paused());
     history.was_out_of_contact |= is_down || !seen.is_connected(process);
     history.was_declared_down |= is_down;
     let must_leave = seen.node_of(process).is_none_or(|node| !node.is_eligible);
+    history.was_evicted = must_leave || (history.was_evicted && !process.is_in_rotation);
     let is_rival = |it: &Process| it.slot == process.slot && it.task != process.task && it.serves();
     history.was_unwanted |= must_leave
         || process.version != seen.service.version
         || seen.processes.iter().any(is_rival);
+    let is_overdue = seen.node_of(process).is_some_and(|node| node.is_drain_overdue);
     history.lacks_replacement |=
-        must_leave && (seen.service.mode == Mode::Global || seen.attainable() == 0);
+        must_leave && (seen.service.mode == Mode::Global || seen.attainable() == 0 || is_overdue);
     history
 }

@@ -38,6 +38,8 @@ struct Failover {
     /// A leader has had the whole failover time, and the time to act. From then on, the node
     /// excuses no delay.
     is_over: bool,
+    /// The managers had declared the node down at the previous observation.
+    was_declared_down: bool,
 }
 
 impl Monitor {
@@ -154,13 +156,16 @@ impl Monitor {
         self.failovers.resize(seen.nodes.len(), Failover::default());
         let mut is_due = seen.has_leader;
         for (failover, node) in self.failovers.iter_mut().zip(&seen.nodes) {
-            let is_lost = node.contact == Contact::Lost;
+            // A node that was heard for a moment may have got a lease, so the wait begins again.
+            let was_heard = failover.was_declared_down && !node.is_declared_down;
+            let is_lost = node.contact == Contact::Lost && !was_heard;
             let waits = is_lost && seen.has_leader && !failover.is_over;
             let waited = failover.wait.run(waits, seen.now);
             let is_over = waited > Some(seen.failover_time + self.limits.reaction);
             if is_over || !is_lost {
-                *failover = Failover { wait: Stopwatch::default(), is_over };
+                (failover.wait, failover.is_over) = (Stopwatch::default(), is_over);
             }
+            failover.was_declared_down = node.is_declared_down;
             is_due &= node.is_connected() || failover.is_over || waited >= Some(seen.failover_time);
         }
         is_due

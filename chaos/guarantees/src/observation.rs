@@ -106,6 +106,8 @@ pub struct Node {
     /// The managers have declared the node down, or have removed it. Some guarantees make an
     /// exception for the tasks of such a node.
     pub is_declared_down: bool,
+    /// The timeout of the node's drain has passed, and a fault may be the reason.
+    pub is_drain_overdue: bool,
 }
 
 /// Which faults a node has. A missing leader is no fault of the node.
@@ -191,6 +193,17 @@ impl Observation {
             Mode::Replicated(replicas) if usable > 0 => replicas,
             Mode::Replicated(_) | Mode::Job => 0,
         }
+    }
+
+    /// Whether an update can try its version and still keep a good task, as far as the managers
+    /// know. A stop-first update must stop its first slots for that, so it needs more replicas.
+    pub(crate) fn can_spare_a_task(&self, peak_capacity: u64) -> bool {
+        let is_pinned = self.service.has_volume || self.service.mode == Mode::Global;
+        let unknown =
+            self.nodes.iter().filter(|it| is_pinned && it.is_usable() && it.is_declared_down);
+        let replicas = self.attainable().saturating_sub(unknown.count() as u64).min(peak_capacity);
+        let parallelism = self.service.parallelism;
+        parallelism > 0 && (self.service.starts_first() || replicas > parallelism)
     }
 
     /// The number of slots that have a process for which `counts` is true.

@@ -1,7 +1,7 @@
 //! The safety invariants. Each returns what is wrong, or `None` if its guarantee is kept.
 
 use crate::history::{History, Rotation, Stop};
-use crate::observation::{Mode, Observation, Phase, Process, Rollout};
+use crate::observation::{Behavior, Mode, Node, Observation, Phase, Process, Rollout};
 
 pub(crate) fn fenced_slot_runs_once(seen: &Observation) -> Option<String> {
     seen.overlaps().next().filter(|_| seen.service.is_fenced).map(runs_twice)
@@ -74,24 +74,29 @@ pub(crate) fn planned_work_keeps_capacity(seen: &Observation, stop: &Stop<'_>) -
         .then(|| format!("{process} is stopped while {others} other slots wait for a replacement"))
 }
 
-/// A stop-first update must stop its first slots to try the new version, so the guarantee needs
-/// more replicas than that.
+/// The managers decide on a stop when they take the task out of rotation. What they could know is
+/// judged at that time too.
 pub(crate) fn bad_version_spares_last_good_task(
     seen: &Observation,
     history: &History,
     stop: &Stop<'_>,
 ) -> Option<String> {
     let service = &seen.service;
-    let replicas = seen.attainable().min(history.service.peak_capacity);
-    let can_spare =
-        service.parallelism > 0 && (service.starts_first() || replicas > service.parallelism);
+    let can_spare = stop.history.could_be_spared
+        && stop.history.left_for.is_some_and(|wanted| wanted != Behavior::Good)
+        && seen.can_spare_a_task(history.service.peak_capacity);
     let is_last = stop.process.version.is_good()
         && stop.history.phase == Phase::Serving
         && stop.history.rotation != Rotation::Never
         && !seen.processes.iter().any(Process::serves_good_version);
+    // These stops are not counted as losses, so they don't account for a replica either.
+    let may_be_surplus = history.service.surplus > 0
+        && (stop.history.was_out_of_contact || stop.history.lacks_replacement);
     let is_by_update = seen.wanted() > 0
         && !stop.is_surplus
-        && seen.node_of(stop.process).is_some_and(|node| node.is_eligible)
+        && !may_be_surplus
+        && !stop.is_overtaken_by_drain
+        && !stop.history.was_evicted
         && !history.service.has_lost_good_task;
     (!service.version.is_good() && can_spare && is_last && is_by_update)
         .then(|| format!("{} was the last good task, and is stopped", stop.process))
@@ -114,9 +119,12 @@ pub(crate) fn reported_outcome_is_true(
         return None;
     }
     let number = service.version.number;
-    // The managers can't know at once that a task has died with its node.
-    let is_loss_unknown =
-        history.service.has_lost_good_task && !seen.nodes.iter().any(|it| it.is_declared_down);
+    // The managers can't know at once that a task has died with its node, or is being fenced.
+    let is_unnoticed = |node: &Node| !node.is_connected() && !node.is_declared_down;
+    let is_loss_unknown = history.service.has_lost_good_task
+        && (!seen.nodes.iter().any(|it| it.is_declared_down)
+            || seen.nodes.iter().any(is_unnoticed)
+            || seen.processes.iter().any(|it| it.is_in_rotation && it.is_stopping()));
     let outdated = history.processes.iter().find(|(process, history)| {
         process.version != service.version && process.is_in_rotation && !history.was_out_of_contact
     });

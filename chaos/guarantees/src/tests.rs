@@ -36,6 +36,7 @@ fn first_observation() -> Observation {
         contact: Contact::Connected,
         is_eligible: true,
         is_declared_down: false,
+        is_drain_overdue: false,
     };
     Observation {
         now: Duration::ZERO,

@@ -4,6 +4,7 @@ use super::injector::ActiveFaults;
 use super::schedule::{ClusterShape, FaultKind};
 use crate::world::World;
 use shoal_guarantees::{Contact, Node};
+use shoal_model::session::HELD_LEASE;
 use shoal_model::{Availability, NodeState};
 use shoal_store::State;
 use shoal_store::consensus::Leadership;
@@ -34,11 +35,15 @@ pub(super) fn reign(world: &World, cluster: ClusterShape, faults: &ActiveFaults)
 pub(super) struct Contacts {
     /// The last time at which each node had a fault, and what kind of contact that left.
     troubled: BTreeMap<u64, (Duration, Contact)>,
+    /// The last time at which the store showed each node with an announced restart that has not
+    /// ended. Its removal does not shorten the lease that it has got for that.
+    held_at: BTreeMap<u64, Duration>,
 }
 
 impl Contacts {
     /// A fault lasts until the node has got an answer to a later heartbeat, because until then the
-    /// managers can't tell that it is over.
+    /// managers can't tell that it is over. It also lasts for a start that the node has begun
+    /// without them.
     pub(super) fn follow(
         &mut self,
         world: &World,
@@ -46,12 +51,21 @@ impl Contacts {
         faults: &ActiveFaults,
         now: Duration,
     ) {
+        let state = world.newest();
+        self.held_at.retain(|_, at| now < *at + HELD_LEASE);
         for node in 1..=cluster.nodes() {
+            let stored = world.node_id(node).and_then(|id| state.as_ref()?.node(id));
+            if stored.is_some_and(|it| it.hold_until.is_some()) {
+                self.held_at.insert(node, now);
+            } else if stored.is_some() {
+                self.held_at.remove(&node);
+            }
             if let Some(contact) = trouble(node, cluster, faults) {
                 self.troubled.insert(node, (now, contact));
             } else if let Some((at, _)) = self.troubled.get(&node)
                 && let Some(grant) = world.agent(node).and_then(|agent| agent.lease())
                 && Duration::from_nanos(grant.asked_at_ns) > *at
+                && !world.machine(node).engine.is_starting(now)
             {
                 self.troubled.remove(&node);
             }
@@ -68,10 +82,17 @@ impl Contacts {
         // The managers drain a node that is up before they remove it, and wait for its tasks.
         if is_removed && stored.is_some_and(|it| it.spec.availability != Availability::Active) {
             let contact = Contact::Delayed;
-            return Node { number, contact, is_eligible: false, is_declared_down: true };
+            return Node {
+                number,
+                contact,
+                is_eligible: false,
+                is_declared_down: true,
+                is_drain_overdue: false,
+            };
         }
         let is_declared_down = stored.is_none_or(|node| node.status.state == NodeState::Down);
         let contact = match (stored, self.troubled.get(&number)) {
+            (None, _) if self.held_at.contains_key(&number) => Contact::Delayed,
             (None, _) => Contact::Lost,
             (Some(_), None) => Contact::Connected,
             (Some(_), Some(_)) if is_declared_down => Contact::Lost,
@@ -79,7 +100,7 @@ impl Contacts {
             (Some(_), Some((_, contact))) => *contact,
         };
         let is_eligible = stored.is_some_and(|node| node.spec.availability == Availability::Active);
-        Node { number, contact, is_eligible, is_declared_down }
+        Node { number, contact, is_eligible, is_declared_down, is_drain_overdue: false }
     }
 }
 

@@ -26,6 +26,9 @@ const REACTION: Duration = Duration::from_secs(3);
 /// that fails, and the restart delay.
 const REPLACEMENT: Duration = Duration::from_secs(10);
 
+/// From a program's exit until the managers know of it, if nothing else has failed.
+const REPORT_DELAY: Duration = Duration::from_millis(300);
+
 /// The observer may notice this much later than the leader that a task has left rotation.
 const LAG: Duration = Duration::from_millis(50);
 
@@ -60,6 +63,8 @@ pub(super) struct ServiceObserver {
     left_at: BTreeMap<TaskId, Duration>,
     /// The versions that have been wanted. Any other one belongs to a canary.
     versions: BTreeSet<u64>,
+    /// The programs of a canary, each with the last time at which it has served.
+    recent_canaries: BTreeMap<u128, (Duration, Process)>,
     /// A task of a canary runs although the canary has ended.
     has_stray_canary: bool,
     /// A version that crashes has been wanted since an update was last complete.
@@ -82,6 +87,7 @@ impl ServiceObserver {
             pasts: BTreeMap::new(),
             left_at: BTreeMap::new(),
             versions: BTreeSet::new(),
+            recent_canaries: BTreeMap::new(),
             has_stray_canary: false,
             has_tried_crashing: false,
             failover_time: Duration::from_millis(shape.node_timeout_ms.unwrap_or(0)),
@@ -104,6 +110,7 @@ impl ServiceObserver {
         let canaries = Vec::from_iter(
             processes.extract_if(.., |it| !self.versions.contains(&it.version.number)),
         );
+        self.follow_canaries(scene.now, &canaries, &mut processes);
         self.has_stray_canary = !canaries.is_empty() && stored.canary().is_none();
         self.note(Sighting::CanaryServed, canaries.iter().any(|it| it.is_in_rotation));
         // A lower parallelism can't take back the replacements that have begun.
@@ -132,6 +139,25 @@ impl ServiceObserver {
         }
         self.last = Some(seen);
         violations
+    }
+
+    /// A canary may have crashed just before its promotion, and the managers not know it yet. Such
+    /// a program is added to `processes` once, so that the guarantees see its loss.
+    fn follow_canaries(
+        &mut self,
+        now: Duration,
+        canaries: &[Process],
+        processes: &mut Vec<Process>,
+    ) {
+        let serving = canaries.iter().filter(|it| it.phase == Phase::Serving);
+        self.recent_canaries.extend(serving.map(|it| (it.task, (now, *it))));
+        self.recent_canaries.retain(|task, (seen_at, canary)| {
+            let is_promoted = self.versions.contains(&canary.version.number);
+            if is_promoted && processes.iter().all(|it| it.task != *task) {
+                processes.push(Process { is_in_rotation: false, ..*canary });
+            }
+            !is_promoted && now < *seen_at + REPORT_DELAY
+        });
     }
 
     /// An update moves on as soon as a task has passed its probe or health check, and only the last

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 /// The longest wait of a task that is moved, while the old one serves. It is well below the time
 /// after which a drain stops the old task.
 const MOVE_LIMIT_MS: u64 = 300_000;
-/// The longest wait in a rollback, and where no old task serves in the same slot meanwhile.
+/// The longest wait in a rollback, and in a move during which the old task does not serve.
 const SHORT_LIMIT_MS: u64 = 60_000;
 
 /// What the `new` task of the service waits for. `None` for a first deployment and after a failure.
@@ -35,10 +35,10 @@ pub(crate) fn awaited_ports(state: &State, service: &Service, new: &Task) -> Opt
     })?;
     let old_stays = in_slot.is_some() && in_rotation(state, old) && service.starts_first();
     let is_rollback = service.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
-    // Only an update that leaves the old task serving can fail without harm. In all other cases the
-    // wait ends, because the old task may have opened a port that this one never will.
+    // An update fails if its version never listens. Every other wait ends, because nothing could
+    // follow its failure, and the old task may have opened a port that this one never will.
     let limit_ms = match (old_stays, is_older(old)) {
-        (true, true) if !is_rollback => None,
+        (_, true) if !is_rollback && (old_stays || new.monitor_ns.is_some()) => None,
         (true, false) => Some(MOVE_LIMIT_MS),
         _ => Some(SHORT_LIMIT_MS),
     };
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_start_first_update_waits_for_its_ports_without_a_limit() {
+    fn only_an_update_waits_for_its_ports_without_a_limit() {
         assert_eq!(wait(|_, _, _| {}), Some((true, None)));
         assert_eq!(wait(|_, _, new| new.spec_version = 1), Some((true, Some(300))));
         let rollback = wait(|service, _, _| {
@@ -150,12 +150,13 @@ mod tests {
         });
         assert_eq!(rollback, Some((true, Some(60))));
         let stop_first = wait(|service, _, _| service.spec.update.order = UpdateOrder::StopFirst);
-        assert_eq!(stop_first, Some((false, Some(60))));
-        assert_eq!(wait(|_, old, _| old.ready = false), Some((false, Some(60))));
-        let empty_slot = wait(|service, _, new| {
-            (service.spec.update_deadline_ms, new.slot) = (Some(20_000), 2);
+        assert_eq!(stop_first, Some((false, None)));
+        assert_eq!(wait(|_, _, new| new.slot = 2), Some((false, None)));
+        let stopped_for_a_move = wait(|service, old, new| {
+            (service.spec.update_deadline_ms, old.ready, new.spec_version) =
+                (Some(20_000), false, 1);
         });
-        assert_eq!(empty_slot, Some((false, Some(10))));
+        assert_eq!(stopped_for_a_move, Some((false, Some(10))));
     }
 
     #[test]

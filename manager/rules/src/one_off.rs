@@ -5,7 +5,7 @@
 //! it when its client has gone, so the leader only has to clear away those that have ended or were
 //! never started.
 
-use super::orchestrator::task_for_slot;
+use super::orchestrator::{Reason, eviction, remove, task_for_slot};
 use super::service::live_service;
 use super::task::{longest_fence_timeout, orphan};
 use super::{Failure, IdSource, Moment, Pass, expansion, rollback, validate};
@@ -67,6 +67,8 @@ pub fn creation(
         probe_host: None,
         terms: TaskTerms::default(),
         monitor_ns: None,
+        proof_times: None,
+        desired: TaskState::Running,
         of_job: false,
         one_off: Some(OneOff {
             shares_volumes: request.spec.volumes == VolumeAccess::Shared,
@@ -214,10 +216,18 @@ pub fn clean_up(state: &State, now: Moment, down_for: &BTreeMap<NodeId, Duration
             give_up(state, task, now, silence, &mut pass);
             continue;
         }
+        match eviction(state, task, now).filter(|_| holds_node(task)) {
+            Some(Reason::Evicted(left)) => pass.wake_after(left),
+            Some(_) => {
+                pass.actions.extend(remove(task));
+                continue;
+            }
+            None => {}
+        }
         match time_left(state, task, now) {
             None => {}
             Some(left) if !left.is_zero() => pass.wake_after(left),
-            Some(_) if holds_node(task) => pass.actions.extend(end(task)),
+            Some(_) if holds_node(task) => pass.actions.extend(remove(task)),
             Some(_) => pass.actions.push(StoreAction::Remove {
                 key: ObjectKey::Task(task.id),
                 version: Some(task.meta.version),
@@ -227,17 +237,12 @@ pub fn clean_up(state: &State, now: Moment, down_for: &BTreeMap<NodeId, Duration
     pass
 }
 
-/// The action that asks the task to stop for good, unless that was asked already.
-pub(crate) fn end(task: &Task) -> Option<StoreAction> {
-    let desired = TaskState::Remove;
-    (task.desired < desired).then_some(StoreAction::SetDesired { task_id: task.id, desired })
-}
-
 /// How long the task may stay as it is. `None`: its command runs or its image is being pulled,
 /// however long that takes.
 fn time_left(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     let status = &task.status;
     let is_unwanted = task.desired > TaskState::Running
+        || status.state == TaskState::Orphaned
         || state.service(task.service_id).is_none_or(|service| service.pending_delete);
     // A node replaces a container that it has fenced itself. Nobody would start the new one.
     let has_run = status.restarts > 0 || (status.state.is_terminal() && !status.exits.is_empty());
@@ -258,10 +263,10 @@ fn give_up(state: &State, task: &Task, now: Moment, silence: Duration, pass: &mu
     if !left.is_zero() {
         pass.wake_after(left);
     } else if task.volumes.is_empty() || task.on_partition == OnPartition::Stop {
-        pass.actions.extend(orphan(task, now.wall, "its node is down"));
+        pass.actions.push(orphan(task, now.wall, "its node is down"));
     } else {
         // Only the task's node can prove that it no longer writes to its volumes, so the task is
         // asked to stop and not orphaned.
-        pass.actions.extend(end(task));
+        pass.actions.extend(remove(task));
     }
 }

@@ -1,13 +1,14 @@
 //! Whether a service has converged. Clients show this verdict, and deployments wait for it. Pure.
 
-use super::judge::{ReleaseVerdict, unconfirmed_failures};
-use super::orchestrator::{missed_port, plan_service};
+use super::judge::unconfirmed_failures;
+use super::orchestrator::{LeaderMemory, Proofs, missed_port, plan_service};
 use super::task::in_rotation;
 use super::volumes::nested;
 use super::{IdSource, Moment, room};
 use shoal_model::control::{Phase, ServiceProgress, TaskFailure, VersionProgress};
 use shoal_model::ingress::TaskCounters;
 use shoal_model::netstate::STACK_LABEL;
+use shoal_model::proof::Proof;
 use shoal_model::service::UpdateState;
 use shoal_model::{Service, ServiceMode, Task, TaskId, TaskState, Timestamp};
 use shoal_store::{State, holds_node};
@@ -27,7 +28,8 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
     // Nobody who waits for the service needs to wait for a move.
     let on_trial = state.move_on_trial(service).map(|it| it.new);
     let wanted: Vec<&Task> = tasks
-        .filter(|task| task.desired == TaskState::Running && on_trial != Some(task.id))
+        .filter(|task| task.desired == TaskState::Running || task.is_spent(service.spec_version))
+        .filter(|task| on_trial != Some(task.id))
         .filter(|task| !is_job || task.spec_version == service.spec_version)
         .collect();
     let mut states = BTreeMap::<TaskState, u64>::new();
@@ -142,9 +144,8 @@ fn canary_failure(state: &State, service: &Service, now: Timestamp) -> Option<St
     let own = || {
         state.tasks_by_service(service.id).filter(|task| task.spec_version == service.spec_version)
     };
-    let window = Duration::from_nanos(service.window_ns());
-    let has_lasted =
-        |task: &Task| in_rotation(state, task) && now.since(task.meta.updated_at) >= window;
+    let proofs = Proofs { state, service, now: now.into() };
+    let has_lasted = |task: &Task| in_rotation(state, task) && proofs.of(task) == Proof::Window;
     if own().filter(|task| task.desired == TaskState::Running).all(|task| has_lasted(task)) {
         return None;
     }
@@ -197,11 +198,18 @@ fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestam
     if let Some(first) = lost.first() {
         let lost = lost.len();
         let all = wanted.len();
-        return Phase::Failed(format!("{lost} of {all} tasks failed: {}", first.status.err));
+        let why = match first.status.state {
+            TaskState::Shutdown if first.status.err.is_empty() => "it was stopped",
+            _ => &first.status.err,
+        };
+        return Phase::Failed(format!("{lost} of {all} tasks failed: {why}"));
     }
     // A time far ahead is from before the clock was set back, and must not make anybody wait.
     let is_fresh = |at: Timestamp| now.since(at).max(at.since(now)) < STABLE_FOR;
-    let changes = wanted.iter().map(|task| task.meta.updated_at);
+    let changes = wanted.iter().map(|task| match task.status.proof {
+        Proof::None => task.meta.updated_at,
+        Proof::MinHealthy | Proof::Window => task.serving_since(),
+    });
     if changes.chain([service.meta.updated_at]).any(is_fresh) {
         Phase::Settling
     } else {
@@ -219,17 +227,7 @@ fn is_at_rest(state: &State, service: &Service, wall: Timestamp) -> bool {
         }
     }
     let now = Moment::from(wall);
-    plan_service(
-        state,
-        service,
-        now,
-        None,
-        &BTreeMap::new(),
-        ReleaseVerdict::NoObjection,
-        &UnusedIds,
-    )
-    .actions
-    .is_empty()
+    plan_service(state, service, now, LeaderMemory::NONE, &UnusedIds).actions.is_empty()
 }
 
 /// The last failure or crash among the service's tasks. A container that its node's reboot has

@@ -64,9 +64,10 @@ pub fn update(
     let ends = canary::ended_by(state, stored, &spec, rollback, replaces)?;
     let is_forced = spec.task.force_update > stored.spec.task.force_update;
     let mut service = Service { defaults, ..with_spec(stored, spec, replaces, now) };
-    if rollback {
+    // Undoing a change that has replaced no task does not turn an update into a rollback.
+    if rollback && (replaces || stored.unfinished_update().is_none()) {
         mark_rollback(&mut service);
-    } else if is_forced && service.spec.schedule.is_some() {
+    } else if !rollback && is_forced && service.spec.schedule.is_some() {
         // A forced update runs a scheduled job, because Docker's client has no other way to ask for
         // a run.
         let request = service.spec.task.force_update;

@@ -106,19 +106,22 @@ fn former_fence(state: &State, now: Moment, extra: Duration) -> Option<FormerFen
     })
 }
 
-/// Marks a task as orphaned, without waiting for its node's report.
-pub fn orphan(task: &Task, now: Timestamp, reason: &str) -> [StoreAction; 2] {
+/// Marks a task as orphaned, without waiting for its node's report. The orchestrator decides what
+/// follows, as for any task that has ended.
+pub fn orphan(task: &Task, now: Timestamp, reason: &str) -> StoreAction {
     let status = Box::new(orphaned_status(task, now, reason));
-    [
-        StoreAction::SetTaskStatus { task_id: task.id, status },
-        StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown },
-    ]
+    StoreAction::SetTaskStatus { task_id: task.id, status }
 }
 
 /// The status of a task whose outcome will never be known.
 pub fn orphaned_status(task: &Task, now: Timestamp, reason: &str) -> TaskStatus {
+    let err = match task.runs_at_most_once() {
+        true => format!("{reason}; it may have done part of its work, so it is not started again"),
+        false => task.status.err.clone(),
+    };
     TaskStatus {
         state: TaskState::Orphaned,
+        err,
         at: now,
         message: reason.to_owned(),
         ready: false,

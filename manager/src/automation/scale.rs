@@ -158,7 +158,7 @@ fn measurable(
     let mut by_node = BTreeMap::<_, WarmTasks>::new();
     for task in state.tasks_by_service(service.id) {
         // A task changes when it begins to serve, and again when its container is restarted.
-        let Some(warm_for) = now.since(task.meta.updated_at).checked_sub(warm_up) else { continue };
+        let Some(warm_for) = now.since(task.serving_since()).checked_sub(warm_up) else { continue };
         let counts = task.desired == TaskState::Running && serves(state, task);
         if let Some(node_id) = task.node_id.filter(|_| counts) {
             by_node.entry(node_id).or_default().insert(task.id, warm_for);

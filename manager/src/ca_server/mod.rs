@@ -364,6 +364,7 @@ pub(crate) fn new_node(
         hold_until: None,
         logs_replaced_at: Vec::new(),
         other_machines: Vec::new(),
+        drained_at: None,
         data: Default::default(),
         mesh: None,
     }

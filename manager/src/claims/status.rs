@@ -41,6 +41,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         listening_ports,
         anonymous_volumes,
         memory_kill,
+        proof,
     } = reported;
     let time = |at: Timestamp| at.min(now.plus(CLOCK_LEAD_MAX)).max(Timestamp(0));
     let text = |text: &str| printable_bytes(text, STATUS_TEXT_BYTES_MAX);
@@ -71,6 +72,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         pulled_bytes,
         awaits_port: awaits_port && !ready,
         listening_ports: own_targets(listening_ports, task),
+        proof,
         nested_volumes: (nested_volumes.into_iter().take(NESTED_VOLUMES_MAX))
             .filter_map(|reported| nested_volume(reported, task))
             .collect(),

@@ -265,10 +265,10 @@ fn explain_update(
         Some(Obstacle::Starting(task)) => {
             format!("the update is waiting for `{}` to start serving\n{outlook}", task.name())
         }
-        Some(Obstacle::OnProbation(task)) => format!(
+        Some(Obstacle::Unproven(task)) => format!(
             "the update is waiting until `{}` has served for {:?} (--update-monitor)",
             task.name(),
-            service.rollout().probation()
+            std::time::Duration::from_nanos(service.rollout().min_healthy_ns())
         ),
         None => match crashed_since(state, service, status.started_at) {
             Some(task) => format!(
@@ -436,7 +436,10 @@ fn explain_task(
             "unknown".clone_into(&mut explanation.state);
         }
         // A task that is no longer wanted needs nothing from its node.
-        if task.desired <= TaskState::Running {
+        if task.runs_at_most_once() && task.occupies_node() {
+            "bring the node back; the job may still be running there, so no other run starts for 10 minutes, or until `shoal node rm`"
+                .clone_into(&mut explanation.fix);
+        } else if task.desired <= TaskState::Running {
             "bring the node back; if it stays away, the task moves to another node, unless its volume keeps it there"
                 .clone_into(&mut explanation.fix);
         }

@@ -8,7 +8,7 @@ use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreActi
 use shoal_model::control::request::{ChooseMachine, GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{Availability, Node, NodeId, NodeRole, NodeState, NodeStatus};
+use shoal_model::{Availability, Node, NodeId, NodeRole, NodeState, NodeStatus, level};
 use shoal_rules::requests::node::{check_removal, check_remover, orphan_tasks, removal, update};
 use shoal_rules::{Failure, clones, quorum};
 use shoal_store::State;
@@ -26,6 +26,10 @@ const DEMOTION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How often the store is checked while the removal of a node waits for its demotion or for its
 /// tasks to stop.
 const REMOVAL_PERIOD: Duration = Duration::from_millis(50);
+
+/// The timeout of the drain before a node leaves. The node waits twice as long for its tasks to
+/// end.
+const LEAVE_DRAIN_TIMEOUT_MS: u64 = 30_000;
 
 impl Handler for ListNodes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<NodeView>, Failure> {
@@ -58,6 +62,7 @@ impl Handler for UpdateNode {
                     repeated,
                     &is_current,
                     &context.consensus.members(),
+                    context.clock.now(),
                     &*context.ids,
                 )?,
                 (),
@@ -129,7 +134,9 @@ impl ControlApi {
         };
         let answer = match (self.context.budgets.admit(caller, Lane::Node, &request), request) {
             (Err(refusal), _) => Err(refusal.into()),
-            (Ok(()), LeaveRequest::Drain) => self.context.drain(caller).await,
+            (Ok(()), LeaveRequest::Drain) => {
+                self.context.drain(caller, LEAVE_DRAIN_TIMEOUT_MS).await
+            }
             (Ok(()), LeaveRequest::Gone) => self.context.leave(caller).await,
         };
         stream.reply(&answer.map_err(|failure| failure.error)).await
@@ -170,7 +177,7 @@ impl Context {
     /// Moves the tasks off a live node before it is removed, because nothing would stop them
     /// afterwards. Tasks that have not ended at `end` are left to the user who forces the removal.
     async fn empty(&self, id: NodeId, end: Instant) -> Result<(), Failure> {
-        self.drain(id).await?;
+        self.drain(id, 0).await?;
         let holds = || {
             let state = self.store.view();
             let lives = state.node(id).is_some_and(|node| node.status.state != NodeState::Down);
@@ -182,16 +189,22 @@ impl Context {
         Ok(())
     }
 
-    async fn drain(&self, id: NodeId) -> Result<(), Failure> {
+    /// Drains a node that is about to go, and so can't give its tasks the usual time.
+    async fn drain(&self, id: NodeId, timeout_ms: u64) -> Result<(), Failure> {
         let state = self.fresh_view().await?;
         let node = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
         // A node that is already drained is not written again: the change writes the whole node,
         // which is more than a request to leave is charged for in the write budget.
-        if node.spec.availability == Availability::Drain {
+        let timeout_ms = (state.feature_level() >= level::V0_4).then_some(timeout_ms);
+        if node
+            .drain()
+            .is_some_and(|it| timeout_ms.is_none_or(|ms| it.timeout.as_millis() <= ms.into()))
+        {
             return Ok(());
         }
         let mut node = Node::clone(node);
-        node.spec.availability = Availability::Drain;
+        (node.spec.availability, node.spec.drain_timeout_ms) = (Availability::Drain, timeout_ms);
+        node.drained_at = Some(self.clock.now());
         let change = StoreAction::Update(Object::Node(Box::new(node)));
         self.propose(vec![change]).await.map(drop)
     }

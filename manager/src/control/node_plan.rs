@@ -26,7 +26,13 @@ impl Handler for PlanDrain {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
         with_forecast(call, move |call, mut copy, goes_on| {
             for &id in &self.nodes {
-                running(call.state.tasks_by_node(id)).for_each(|task| copy.watch(task.service_id));
+                for task in running(call.state.tasks_by_node(id)) {
+                    if task.of_job {
+                        copy.assume_completion(task.id);
+                    } else {
+                        copy.watch(task.service_id);
+                    }
+                }
             }
             // The command takes the nodes one by one, so the volumes of one may go to a later one.
             for &id in &self.nodes {

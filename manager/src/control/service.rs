@@ -1,7 +1,7 @@
 //! Services: create, update, roll back, remove, list.
 
 use super::handler::{Call, Handler};
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, ObjectKey, StoreAction};
+use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, ObjectKey};
 use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, ReviewNewVolumes, ReviewService,
     UpdateService,
@@ -97,7 +97,7 @@ impl Handler for RemoveService {
         let mark = removal(stored);
         let mut tasks: Vec<_> = state
             .tasks_by_service(id)
-            .map(|task| StoreAction::SetDesired { task_id: task.id, desired: TaskState::Remove })
+            .filter_map(|task| shoal_rules::orchestrator::remove(task))
             .collect();
         let first = tasks.len().min(ACTIONS_PER_COMMAND_MAX - 1);
         let rest = tasks.split_off(first);

@@ -39,10 +39,18 @@ pub(super) struct Backlog {
     hold: Option<Duration>,
     /// The number of a batch of statuses, and the rest of its actions.
     statuses: Option<(u64, Vec<StoreAction>)>,
-    /// The statuses with nested volumes, while the feature level is too low to store those. They
-    /// are written again when it has risen, because the node repeats no status of a task that just
-    /// goes on running.
+    /// The statuses with fields that the feature level is too low to store. They are written again
+    /// when it has risen, because the node repeats no status of a task that just goes on running.
     awaiting_level: BTreeMap<TaskId, TaskStatus>,
+}
+
+/// The feature level from which the store keeps the lasting parts of a status.
+const fn level_of(status: &TaskStatus) -> u32 {
+    match (status.listening_ports.is_empty(), status.nested_volumes.is_empty()) {
+        (false, _) => level::V0_4,
+        (true, false) => level::V0_2,
+        (true, true) => level::BASELINE,
+    }
 }
 
 impl Backlog {
@@ -74,7 +82,7 @@ impl Backlog {
     pub(super) fn statuses(&mut self, state: &State, batch: u64, all: Vec<(TaskId, TaskStatus)>) {
         self.awaiting_level.retain(|id, _| state.task(*id).is_some());
         for (id, status) in &all {
-            if state.feature_level() < level::V0_2 && !status.nested_volumes.is_empty() {
+            if state.feature_level() < level_of(status) {
                 self.awaiting_level.insert(*id, status.clone());
             } else {
                 self.awaiting_level.remove(id);
@@ -108,10 +116,9 @@ impl Backlog {
             return Vec::new();
         }
         let state = context.store.view();
-        if state.feature_level() < level::V0_2 {
-            return Vec::new();
-        }
-        let due = std::iter::from_fn(|| self.awaiting_level.pop_first()).take(STATUSES_PER_CHARGE);
+        let is_due =
+            |_: &TaskId, status: &mut TaskStatus| level_of(status) <= state.feature_level();
+        let due = self.awaiting_level.extract_if(.., is_due).take(STATUSES_PER_CHARGE);
         let news = due.filter(|(id, status)| {
             state.task(*id).is_some_and(|task| accepts_report(&task.status, status))
         });

@@ -15,7 +15,7 @@ use super::assignments::node_concerned;
 use super::leases::CONFIRMED_FOR;
 use crate::netfeed::is_reachable;
 use shoal_model::spec::{EndpointMode, OnPartition};
-use shoal_model::{NodeId, Task, TaskId, TaskState, Version};
+use shoal_model::{NodeId, Task, TaskId, TaskState, Version, level};
 use shoal_rules::task::{in_rotation, is_lost};
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,10 +58,7 @@ pub struct Held {
 /// Whether others may still send new connections to a task that is to go. One that is not ready
 /// counts too: it was taken out of rotation before, and not every node may have heard of that.
 fn drains(state: &State, task: &Task) -> bool {
-    is_to_go(task)
-        && !is_away(state, task)
-        && !is_fenced_and_replaced(state, task)
-        && !has_lost_its_data(state, task)
+    is_to_go(task) && !skips_draining(state, task)
 }
 
 fn is_to_go(task: &Task) -> bool {
@@ -70,28 +67,19 @@ fn is_to_go(task: &Task) -> bool {
         && task.status.state == TaskState::Running
 }
 
-/// No traffic is sent to a task on a lost node.
-fn is_away(state: &State, task: &Task) -> bool {
-    task.node_id.is_none_or(|node_id| is_lost(state, node_id))
-}
-
-/// Whether the task must never run beside another one of its slot, and such a one runs or is to.
-/// If it were held, it would go on running, and an older node would even start it again.
-///
-/// The task's own status can't tell: it stays `Running` until its node reports, and a leader that
-/// began after the node's return has never seen the node away.
-fn is_fenced_and_replaced(state: &State, task: &Task) -> bool {
+/// See [`Task::skips_draining`]. Below feature level 11 that is not stored, and is inferred: the
+/// task's node is lost, or the task is fenced and another has taken its slot.
+fn skips_draining(state: &State, task: &Task) -> bool {
+    if state.feature_level() >= level::V0_4 {
+        return task.skips_draining;
+    }
+    let is_away = |task: &Task| task.node_id.is_none_or(|node_id| is_lost(state, node_id));
     let has_taken_over = |other: &Task| {
-        let has_started = other.status.state >= TaskState::Starting && !is_away(state, other);
+        let has_started = other.status.state >= TaskState::Starting && !is_away(other);
         !other.status.state.is_terminal() && (other.desired == TaskState::Running || has_started)
     };
-    task.on_partition == OnPartition::Stop && state.tasks_beside(task).any(has_taken_over)
-}
-
-/// Whether a volume of the task has failed over to another node. The task must not work on the
-/// stale data that is left, even if its replacement has ended meanwhile.
-fn has_lost_its_data(state: &State, task: &Task) -> bool {
-    state.volumes_of(task).any(|volume| Some(volume.node_id) != task.node_id)
+    is_away(task)
+        || (task.on_partition == OnPartition::Stop && state.tasks_beside(task).any(has_taken_over))
 }
 
 fn rest(state: &State, task: &Task) -> Duration {
@@ -135,8 +123,7 @@ impl Gate {
             return false;
         }
         if !drains(state, task) {
-            // The task may have been replaced, so it must not be told to run when its node comes
-            // back.
+            // An inference may no longer hold when the task's node comes back.
             self.released.insert(task.id);
             return false;
         }

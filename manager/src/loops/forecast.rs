@@ -3,7 +3,6 @@
 //!
 //! Nothing is proposed. Waits take no time: the copy's clock jumps to their end.
 
-use super::enforcer::Enforcer;
 use super::orchestrator::Orchestrator;
 use super::reaper::Reaper;
 use super::scheduler::SchedulerLoop;
@@ -13,6 +12,7 @@ use shoal_model::{
     NodeId, NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, Volume,
 };
 use shoal_rules::requests::stack_commit::TrialStore;
+use shoal_rules::task::in_rotation;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Entity, State, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,11 +31,12 @@ pub(crate) struct Forecast {
     orchestrator: Orchestrator,
     scheduler: SchedulerLoop,
     reaper: Reaper,
-    enforcer: Enforcer,
     /// Without a leader no loop runs.
     pub(crate) has_leader: bool,
     /// Tasks that their nodes have not looked at since they changed.
     unseen: BTreeSet<TaskId>,
+    /// Tasks that may have a proof to report later.
+    unproven: BTreeSet<TaskId>,
 }
 
 impl Forecast {
@@ -50,9 +51,9 @@ impl Forecast {
             orchestrator: Orchestrator::without_deadlines(),
             scheduler,
             reaper: Reaper::default(),
-            enforcer: Enforcer::default(),
             has_leader: true,
             unseen: BTreeSet::new(),
+            unproven: BTreeSet::new(),
         }
     }
 
@@ -76,10 +77,6 @@ impl Forecast {
                     self.unseen.extend(self.state.tasks_by_service(service.id).map(|task| task.id));
                     Some(service)
                 }
-                Some(Entity::Node(_)) => {
-                    self.enforcer.note(change, &self.state);
-                    None
-                }
                 _ => None,
             };
             // A scheduled job would start runs for ever, and the forecast would never end.
@@ -97,6 +94,11 @@ impl Forecast {
         self.serving_min.entry(id).or_insert(u64::MAX);
     }
 
+    /// Lets a running job complete in the next step.
+    pub(crate) fn assume_completion(&mut self, job: TaskId) {
+        self.unseen.insert(job);
+    }
+
     /// Skips the steps of a move or a failover: the volume is on the node at once.
     pub(crate) fn assume_holder(&mut self, volume: &Volume, node_id: NodeId) {
         self.state.assume_holder(volume, node_id);
@@ -107,14 +109,13 @@ impl Forecast {
     pub(crate) fn step(&mut self) -> Result<bool, Rejection> {
         let before = self.state.version();
         let mut waits = Pass::default();
-        let loops = if self.has_leader { 4 } else { 0 };
+        let loops = if self.has_leader { 3 } else { 0 };
         for turn in 0..loops {
             let state = &self.state;
             let ids = &*self.ids;
             let pass = match turn {
                 0 => self.orchestrator.plan(state, self.now, ids),
                 1 => self.scheduler.plan(state, self.now, ids),
-                2 => self.enforcer.plan(state, self.now, ids),
                 _ => self.reaper.plan(state, self.now, ids),
             };
             pass.wake_after.into_iter().for_each(|wait| waits.wake_after(wait));
@@ -122,17 +123,39 @@ impl Forecast {
         }
         for (id, fewest) in &mut self.serving_min {
             let tasks = self.state.tasks_by_service(*id);
-            let serves = |it: &&Arc<Task>| shoal_rules::task::in_rotation(&self.state, it);
+            let serves = |it: &&Arc<Task>| in_rotation(&self.state, it);
             *fewest = (tasks.filter(serves).count() as u64).min(*fewest);
         }
+        self.unproven.extend(&self.unseen);
         let unseen = std::mem::take(&mut self.unseen).into_iter();
         let reports = unseen.filter_map(|id| self.report(self.state.task(id)?)).collect();
         self.apply(reports)?;
+        self.prove(&mut waits)?;
         let wait = if self.state.version() == before { waits.wake_after } else { Some(ROUND) };
         let Some(wait) = wait else { return Ok(false) };
         let elapsed = self.now.elapsed.saturating_add(wait);
         self.now = Moment { wall: self.now.wall.plus(wait), elapsed, ..self.now };
         Ok(true)
+    }
+
+    /// Reports the proofs that are due. A task is assumed to serve without a break.
+    fn prove(&mut self, waits: &mut Pass) -> Result<(), Rejection> {
+        let mut reports = Vec::new();
+        self.unproven.retain(|id| {
+            let task = self.state.task(*id).filter(|task| in_rotation(&self.state, task));
+            let Some((task, times)) = task.and_then(|it| Some((it, it.proof_times?))) else {
+                return false;
+            };
+            let served = self.now.wall.since(task.serving_since());
+            let proof = times.proof_after(served);
+            if proof > task.status.proof {
+                let status = Box::new(TaskStatus { proof, ..task.status.clone() });
+                reports.push(StoreAction::SetTaskStatus { task_id: task.id, status });
+            }
+            let next = times.next_after(proof);
+            next.inspect(|needed| waits.wake_after(needed.saturating_sub(served))).is_some()
+        });
+        self.apply(reports)
     }
 
     fn report(&self, task: &Task) -> Option<StoreAction> {

@@ -6,10 +6,10 @@
 //! acted on blindly: `apply` refuses what no longer fits, and the loop plans again from a newer
 //! view.
 //!
-//! * [`orchestrator`] makes tasks from services: slots, one task per node, restarts, updates.
+//! * [`orchestrator`] starts, stops and replaces the tasks of services, whatever the reason.
+//! * `stragglers`, a part of the orchestrator, finds the tasks that must follow their group.
 //! * [`scheduler`] gives pending tasks their nodes, or the reasons why they have none.
-//! * `rebalancer`, a part of the scheduler's loop, moves running tasks to better nodes.
-//! * [`enforcer`] takes tasks off nodes that are drained or no longer satisfy the constraints.
+//! * `rebalancer`, a part of the scheduler's loop, asks to move running tasks to better nodes.
 //! * [`allocator`] assigns mesh addresses and reclaims unused addresses.
 //! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
 //! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and
@@ -29,7 +29,6 @@
 pub mod allocator;
 mod conditions;
 pub mod deployer;
-pub mod enforcer;
 pub(crate) mod forecast;
 mod judge;
 mod logins;
@@ -42,6 +41,7 @@ mod room;
 pub mod scheduler;
 mod silence;
 mod slowdown;
+mod stragglers;
 #[cfg(test)]
 mod tests;
 mod ties;
@@ -67,7 +67,6 @@ pub async fn run_all(context: Context) {
     let orchestrator = orchestrator::Orchestrator::following(&context.judgements);
     loops.spawn(runner::run(context.clone(), orchestrator).boxed());
     loops.spawn(runner::run(context.clone(), scheduler::SchedulerLoop::default()).boxed());
-    loops.spawn(runner::run(context.clone(), enforcer::Enforcer::default()).boxed());
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
     loops.spawn(runner::run(context.clone(), one_offs::OneOffLoop::default()).boxed());
     let deployer = deployer::Deployer::new(context.netfeeds.clone());

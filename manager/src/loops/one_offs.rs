@@ -22,6 +22,7 @@ impl Reconciler for OneOffLoop {
             // Every change of a node matters, because the loop must notice the end of a node's
             // silence even while that node has no one-off task.
             Some(Entity::Node(_)) => false,
+            Some(Entity::Volume(volume)) => !volume.is_closed(),
             _ => true,
         }
     }

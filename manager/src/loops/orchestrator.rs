@@ -5,11 +5,12 @@
 //! loops that both see an empty place would fill it twice.
 
 use super::silence::Silence;
+use super::stragglers::Stragglers;
 use crate::judgements::{Judgements, Subscription};
 use crate::runner::{FULL_PASS_PERIOD, Reconciler};
 use shoal_model::{Node, ServiceId, TaskState};
 use shoal_rules::judge::{ReleaseVerdict, ReleaseVerdicts};
-use shoal_rules::orchestrator::plan_service;
+use shoal_rules::orchestrator::{LeaderMemory, plan_service};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ const PASS_GAP_MAX: Duration = FULL_PASS_PERIOD.saturating_add(Duration::from_se
 pub struct Orchestrator {
     dirty: BTreeSet<ServiceId>,
     silence: Silence,
+    stragglers: Stragglers,
     /// When services must be looked at again.
     alarms: BTreeMap<ServiceId, Duration>,
     last_pass: Option<Duration>,
@@ -48,8 +50,8 @@ impl Orchestrator {
         let seen = |node: &Node| {
             (
                 node.status.state,
-                node.spec.availability,
-                node.spec.labels.clone(),
+                node.spec.clone(),
+                node.hold_until,
                 node.role,
                 node.description.clone(),
                 node.status.addr.clone(),
@@ -98,15 +100,25 @@ impl Reconciler for Orchestrator {
 
     fn reset(&mut self, state: &State) {
         self.dirty = state.services().map(|service| service.id).collect();
+        self.stragglers.reset(state);
     }
 
     fn note(&mut self, change: &Change, state: &State) {
+        self.stragglers.note(change, state);
         match (&change.before, &change.after) {
             (_, Some(Entity::Service(service))) => {
                 self.dirty.insert(service.id);
             }
             (_, Some(Entity::Task(task))) | (Some(Entity::Task(task)), None) => {
                 self.dirty.insert(task.service_id);
+                // The global tasks of a drained node wait for the end of the others.
+                let node = task.node_id.and_then(|id| state.node(id));
+                if node.is_some_and(|node| node.drain().is_some()) {
+                    self.dirty.extend(state.services_global().map(|service| service.id));
+                }
+            }
+            (_, Some(Entity::Volume(volume))) if volume.is_closed() => {
+                self.dirty.extend(state.volume_tasks(volume.id).map(|task| task.service_id));
             }
             (before, Some(Entity::Node(node))) => {
                 let before = before.as_ref().and_then(Entity::as_node);
@@ -127,6 +139,7 @@ impl Reconciler for Orchestrator {
         let down_for = self.silence.watch(state, now.elapsed);
         let steady_for = (!self.ignores_deadlines).then(|| self.watch_stalls(now.elapsed));
         let mut dirty = std::mem::take(&mut self.dirty);
+        dirty.extend(self.stragglers.refresh(state));
         if let Some((before, after)) = self.verdicts.refresh().zip(self.verdicts.seen()) {
             dirty.extend(after.keys().filter(|id| before.get(id) != after.get(id)));
         }
@@ -141,7 +154,10 @@ impl Reconciler for Orchestrator {
             let verdict =
                 self.verdicts.seen().map(|all| ReleaseVerdict::on(state, service, now.wall, all));
             let verdict = verdict.unwrap_or(ReleaseVerdict::NoObjection);
-            let own = plan_service(state, service, now, steady_for, &down_for, verdict, ids);
+            let none = BTreeSet::new();
+            let stragglers = self.stragglers.of(service).unwrap_or(&none);
+            let memory = LeaderMemory { steady_for, down_for: &down_for, verdict, stragglers };
+            let own = plan_service(state, service, now, memory, ids);
             pass.actions.extend(own.actions);
             if let Some(wait) = own.wake_after {
                 self.alarms.insert(id, now.elapsed.saturating_add(wait));

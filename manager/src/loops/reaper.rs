@@ -8,10 +8,11 @@
 use super::silence::Silence;
 use crate::runner::Reconciler;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::proof::Proof;
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::VolumePolicy;
 use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Volume};
-use shoal_rules::orchestrator::{ATTEMPTS_PER_PLACE, ended_badly};
+use shoal_rules::orchestrator::{ATTEMPTS_PER_SLOT, ended_badly, remove as ask_to_remove};
 use shoal_rules::task::{is_on_down_node, orphaned_status};
 use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
@@ -29,7 +30,7 @@ const ATTEMPTS_KEPT_MAX: u64 = 100;
 
 /// Ended tasks of a place that a running update needs, however short the history is: the old task,
 /// the successor from an interrupted update, and the first failures.
-const UPDATE_EVIDENCE_MAX: usize = 2 + ATTEMPTS_PER_PLACE;
+const UPDATE_EVIDENCE_MAX: usize = 2 + ATTEMPTS_PER_SLOT;
 
 /// The newest ended tasks of a place among which the failed ones stay until a task runs there,
 /// however short the history is. The back-off is computed from their number.
@@ -51,6 +52,8 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
     let mut actions = Vec::new();
     let mut history: BTreeMap<(u64, Option<NodeId>), Vec<&Arc<Task>>> = BTreeMap::new();
     let mut running = BTreeSet::new();
+    // The slots whose new task has yet to take over. The orchestrator reads their history.
+    let mut changing = BTreeSet::new();
     let mut left = state.one_offs_of(service.id).count();
     for task in state.tasks_by_service(service.id) {
         let unwanted = service.pending_delete || task.desired == TaskState::Remove;
@@ -65,7 +68,9 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
         left += 1;
         let place = (task.slot, task.node_id.filter(|_| task.slot == 0));
         if unwanted && task.desired < TaskState::Remove {
-            actions.push(StoreAction::SetDesired { task_id: task.id, desired: TaskState::Remove });
+            actions.extend(ask_to_remove(task));
+        } else if task.is_spent(service.spec_version) {
+            // Without its record, the job would run again.
         } else if ended {
             history.entry(place).or_default().push(task);
         } else if task.desired == TaskState::Running
@@ -74,19 +79,24 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
         {
             running.insert(place);
         }
+        let is_unproven = task.proof_times.is_some() && task.status.proof == Proof::None;
+        if is_unproven && task.desired <= TaskState::Running {
+            changing.insert(place);
+        }
     }
     let kept = history_max(state, service);
-    let update = service.update_status.as_ref().filter(|update| update.state.is_moving());
+    let update = service.unfinished_update();
     for (place, mut tasks) in history {
         tasks.sort_by_key(|task| std::cmp::Reverse((task.meta.created_at, task.id)));
         let mut evidence = 0;
         for (newer, task) in tasks.into_iter().enumerate().skip(kept).rev() {
             let delays_retry =
                 newer < FAILURES_KEPT && ended_badly(task) && !running.contains(&place);
+            let is_predecessor = newer < FAILURES_KEPT && changing.contains(&place);
             let is_recent = update.is_some_and(|update| task.meta.updated_at >= update.started_at);
             if is_recent && evidence < UPDATE_EVIDENCE_MAX {
                 evidence += 1;
-            } else if !delays_retry && !anonymous::is_holder(state, task) {
+            } else if !delays_retry && !is_predecessor && !anonymous::is_holder(state, task) {
                 actions.push(remove(task));
             }
         }

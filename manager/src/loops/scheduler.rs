@@ -14,15 +14,15 @@ use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::{NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
 use shoal_rules::allocator::{Addresses, AllocationError};
 use shoal_rules::host_paths::survey;
-use shoal_rules::task::is_on_down_node;
+use shoal_rules::task::{is_on_down_node, placement_admits};
 use shoal_rules::together::tie_of;
 use shoal_rules::{IdSource, Moment, Pass, home, room};
-use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
+use shoal_scheduler::{Cluster, Plan, TaskRequest, fits, schedule};
 use shoal_store::{
     Change, Entity, State, check_affinities, check_paths, holds_node, is_followed, last_node,
     predecessor,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -195,24 +195,31 @@ fn due_tasks<'a>(
     (waiting, held_back)
 }
 
-/// The task was made to replace one whose node is back now, so the orchestrator is about to end it.
+/// The task has waited to replace one whose node is back now, so the orchestrator is about to end
+/// it.
 fn is_needless_standby(state: &State, task: &Task) -> bool {
+    let is_admitted = |other: &Task| {
+        let node = other.node_id.and_then(|id| state.node(id));
+        node.is_some_and(|node| placement_admits(node, &other.spec.placement))
+    };
     task.desired == TaskState::Ready
+        && !task.status.refusals.is_empty()
         && state.tasks_beside(task).any(|other| {
             holds_node(other)
                 && other.desired == TaskState::Running
                 && other.spec_version == task.spec_version
                 && !is_on_down_node(state, other)
+                && is_admitted(other)
         })
 }
 
 /// An earlier task of the slot was ended while its node was down. The node is back, and the task is
 /// still stopping with its volumes open.
 fn awaits_last_writer(state: &State, task: &Task) -> bool {
+    let may_write =
+        |old: &Task| holds_node(old) && old.desired != TaskState::Ready && !old.volumes.is_empty();
     task.desired == TaskState::Running
-        && state
-            .tasks_beside(task)
-            .any(|old| holds_node(old) && !old.volumes.is_empty() && !is_on_down_node(state, old))
+        && state.tasks_beside(task).any(|old| may_write(old) && !is_on_down_node(state, old))
 }
 
 /// Places the successors of stopped tasks first, so that no other task takes the room that was
@@ -229,36 +236,40 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
         let mut request = untied_request(state, task);
         request.tie = ties.of(cluster, task, &request);
         stranded.extend(state.tasks_beside(task).filter(|old| is_on_down_node(state, old)));
-        match predecessor(state, task).filter(|old| !is_on_down_node(state, old)) {
-            Some(old) => beside.push((request, old)),
-            None if follows_stopped_task(state, task) => successors.push(request),
-            None => others.push(request),
+        if state.tasks_beside(task).any(|old| is_replaced_by(state, old, task)) {
+            beside.push((request, task));
+        } else if follows_stopped_task(state, task) {
+            successors.push(request);
+        } else {
+            others.push(request);
         }
     }
     ties.free_room(cluster);
     let mut plan = Plan::default();
     let mut place = |cluster: &mut Cluster, requests: &[TaskRequest]| {
-        // A task that its home refuses is placed like any other.
-        let at_home = at_home(state, cluster, requests);
-        plan.placements.extend(schedule(cluster, &at_home, now).placements);
-        let mut part = schedule(cluster, requests, now);
-        return_to_old_nodes(state, cluster, requests, &mut part.placements, now);
+        let part = place(state, cluster, requests, now);
         plan.placements.extend(part.placements);
         plan.unplaced.extend(part.unplaced);
     };
     // Tasks on nodes that are down must not count for the spread of their own replacements.
-    for old in &stranded {
-        cluster.upsert_task(&Task { desired: TaskState::Shutdown, ..Task::clone(old) });
-    }
+    stranded.iter().for_each(|old| count_as_leaving(cluster, old));
     place(cluster, &successors);
-    // An old task counts as leaving for its own successor only.
-    for (request, old) in beside {
-        cluster.upsert_task(&Task { desired: TaskState::Shutdown, ..old.clone() });
-        if let Some(node_id) = old.node_id {
-            cluster.memory.credit(node_id, room::need(state, old.service_id));
+    let best_nodes = best_nodes(state, cluster, &beside, now);
+    for ((request, task), best) in beside.into_iter().zip(best_nodes) {
+        // An old task that stops first frees its room, for its own successor only.
+        let old = predecessor(state, task).filter(|old| !is_on_down_node(state, old));
+        if let Some(old) = old {
+            count_as_leaving(cluster, old);
+            if let Some(node_id) = old.node_id {
+                cluster.memory.credit(node_id, room::need(state, old.service_id));
+            }
         }
-        place(cluster, &[request]);
-        cluster.upsert_task(old);
+        let has_room = |id: &NodeId| {
+            fits(cluster, *id, &request).is_ok() && cluster.memory.lack(task.service_id, *id) == 0
+        };
+        let node_id = request.node_id.or(best.filter(has_room));
+        place(cluster, &[TaskRequest { node_id, ..request }]);
+        old.into_iter().for_each(|old| cluster.upsert_task(old));
     }
     if ties.has_groups() {
         // Tasks of groups and replacements are placed first. The room for a group's later members
@@ -271,6 +282,52 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     ties.free_room(cluster);
     stranded.into_iter().for_each(|old| cluster.upsert_task(old));
     plan
+}
+
+fn place(state: &State, cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp) -> Plan {
+    // A task that its home refuses is placed like any other.
+    let at_home = at_home(state, cluster, requests);
+    let mut placements = schedule(cluster, &at_home, now).placements;
+    let mut plan = schedule(cluster, requests, now);
+    return_to_old_nodes(state, cluster, requests, &mut plan.placements, now);
+    placements.append(&mut plan.placements);
+    Plan { placements, ..plan }
+}
+
+fn count_as_leaving(cluster: &mut Cluster, task: &Task) {
+    cluster.upsert_task(&Task { desired: TaskState::Shutdown, ..task.clone() });
+}
+
+/// Whether `old` is to run on a reachable node until `new`, a later task of its slot, takes over.
+fn is_replaced_by(state: &State, old: &Task, new: &Task) -> bool {
+    [old, new].iter().all(|task| task.desired <= TaskState::Running)
+        && holds_node(old)
+        && old.meta.created_at <= new.meta.created_at
+        && !is_on_down_node(state, old)
+}
+
+/// The nodes that the `successors` would get if the tasks that are being replaced had stopped
+/// already, because those don't count for spreading. Leaves `cluster` as it was.
+fn best_nodes(
+    state: &State,
+    cluster: &mut Cluster,
+    successors: &[(TaskRequest, &Task)],
+    now: Timestamp,
+) -> Vec<Option<NodeId>> {
+    let free = || successors.iter().map(|it| &it.0).filter(|request| request.node_id.is_none());
+    let services = BTreeSet::from_iter(free().map(|request| request.service_id));
+    let tasks = services.into_iter().flat_map(|id| state.tasks_by_service(id));
+    let is_leaving = |old: &Task| {
+        let is_later = |new: &Task| new.meta.created_at > old.meta.created_at;
+        state.tasks_beside(old).any(|new| is_later(new) && is_replaced_by(state, old, new))
+    };
+    let leaving = Vec::from_iter(tasks.filter(|task| is_leaving(task)));
+    leaving.iter().for_each(|old| count_as_leaving(cluster, old));
+    let requests = Vec::from_iter(free().cloned());
+    let best = BTreeMap::from_iter(place(state, cluster, &requests, now).placements);
+    requests.iter().for_each(|request| cluster.release(request.service_id, request.task_id));
+    leaving.into_iter().for_each(|old| cluster.upsert_task(old));
+    successors.iter().map(|(request, _)| best.get(&request.task_id).copied()).collect()
 }
 
 /// The requests of the tasks that have a [`home`], each for that node alone. Only data holds a task

@@ -55,6 +55,7 @@ impl Transaction<'_> {
                 self.assign(*task_id, *version, *node_id, new_volumes, endpoints)
             }
             StoreAction::SetDesired { task_id, desired } => self.set_desired(*task_id, *desired),
+            StoreAction::GiveUp { task_id } => self.give_up(*task_id),
             StoreAction::SetTaskStatus { task_id, status } => {
                 self.set_task_status(*task_id, status);
                 Ok(())

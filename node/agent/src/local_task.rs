@@ -9,10 +9,11 @@ use crate::runs::{cause, describe};
 use crate::runtime::{ContainerPhase, Exit, Found, Health, Running};
 use crate::step::{self, Action, Phase, Situation, Wanted};
 use shoal_model::lifecycle::StartGrace;
+use shoal_model::proof::Proof;
 use shoal_model::rank::MemoryKill;
 use shoal_model::spec::RestartCondition;
 use shoal_model::task::{EXITS_KEPT_MAX, ExitCause, ExitRecord, FILLED_DISK};
-use shoal_model::{ContainerId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
+use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -39,7 +40,8 @@ pub struct LocalTask {
     pub status: TaskStatus,
     /// Why the container is not ready, while `status.err` says so.
     pub unready: Option<String>,
-    /// When the task first entered rotation.
+    /// When the task first entered rotation. For one that reports a proof, this is since when this
+    /// daemon has seen it serve without a break.
     pub served_since: Option<Instant>,
     /// Whether an earlier daemon has seen the task's monitor window end.
     pub is_past_window: bool,
@@ -108,6 +110,7 @@ impl LocalTask {
         let stale = previous.drain(..found.len().saturating_sub(EXITS_KEPT_MAX)).collect();
         // The earlier daemon has used the same wall clock.
         let served_since = now.instant.checked_sub(now.wall.since(status.at));
+        let served_since = served_since.filter(|_| task.proof_times.is_none());
         let mut local = Self {
             id: task.id,
             history: History::resumed(status.restarts, status.at),
@@ -125,7 +128,9 @@ impl LocalTask {
         let probing = newest.and_then(|found| local.adopt(task, found, has_lease, now));
         // The stored status may be that of a container which is lost, so the task stays ready only
         // if a container runs.
-        local.status.ready &= probing.is_some();
+        if probing.is_none() {
+            local.leave_rotation(task);
+        }
         Resumed { task: local, probing, stale }
     }
 
@@ -163,6 +168,11 @@ impl LocalTask {
         let known = task.status.state;
         if known == TaskState::Running && self.status.state < known {
             self.report(known, &self.status.message.clone(), None, now);
+        }
+        let has_lost_container = self.status.state == TaskState::Running
+            && self.held.as_ref().is_none_or(|held| matches!(held.state, HeldState::Created));
+        if has_lost_container && wanted == Wanted::Running && task.runs_at_most_once() {
+            self.report(TaskState::Failed, "failed", Some(REBOOTED.to_owned()), now);
         }
         self.was_standby |= wanted == Wanted::Ready;
         step::next(&Situation {
@@ -256,7 +266,7 @@ impl LocalTask {
         self.status.container = Some(running.status(id));
         self.status.ports.clone_from(&running.ports);
         self.status.nested_volumes.clone_from(&running.nested_volumes);
-        self.judge_readiness(&task.spec, running.health, &probing.first, was_ready, now);
+        self.judge_readiness(task, running.health, &probing.first, was_ready, now);
         self.held = Some(Held { id, state: HeldState::Running { running, since } });
         probing
     }
@@ -265,20 +275,22 @@ impl LocalTask {
     /// that it must open.
     fn judge_readiness(
         &mut self,
-        spec: &TaskSpec,
+        task: &Task,
         health: Health,
         conclusion: &Conclusion,
         was_ready: bool,
         now: Now,
     ) {
         self.starting_since.take_if(|_| health == Health::Healthy);
-        let unready = conclusion.why_unready(spec, health, was_ready);
+        let unready = conclusion.why_unready(&task.spec, health, was_ready);
         self.status.awaits_port = unready.is_none() && conclusion.why_closed().is_some();
         let unready = unready.or_else(|| conclusion.why_closed().cloned());
         if let Some(ports) = &conclusion.listening_ports {
             self.status.listening_ports.clone_from(ports);
         }
-        self.status.ready = unready.is_none();
+        if unready.is_some() {
+            self.leave_rotation(task);
+        }
         match unready {
             Some(reason) if reason.is_empty() => {}
             Some(reason) => {
@@ -287,8 +299,32 @@ impl LocalTask {
             }
             None => {
                 self.forget_unreadiness();
+                self.status.ready = true;
                 self.served_since.get_or_insert(now.instant);
             }
+        }
+    }
+
+    /// A task that has not served for its whole monitor window must begin its proof again.
+    fn leave_rotation(&mut self, task: &Task) {
+        self.status.ready = false;
+        if task.proof_times.is_some() && self.status.proof < Proof::Window {
+            (self.status.proof, self.served_since) = (Proof::None, None);
+        }
+    }
+
+    /// When the task will have served long enough for its next proof.
+    pub fn next_proof(&self, task: &Task) -> Option<Instant> {
+        let needed = task.proof_times?.next_after(self.status.proof)?;
+        self.served_since.filter(|_| self.status.ready)?.checked_add(needed)
+    }
+
+    /// Records for how long the task has served. The caller has seen that its container still runs.
+    pub fn prove(&mut self, task: &Task, now: Now) {
+        if let Some((times, since)) = task.proof_times.zip(self.served_since)
+            && self.status.ready
+        {
+            self.status.proof = self.status.proof.max(times.proof_after(now.instant - since));
         }
     }
 
@@ -312,7 +348,7 @@ impl LocalTask {
             running.health = health;
         }
         let was_ready = self.status.ready;
-        self.judge_readiness(&task.spec, health, conclusion, was_ready, now);
+        self.judge_readiness(task, health, conclusion, was_ready, now);
         if self.status.ready == was_ready {
             return None;
         }
@@ -337,6 +373,9 @@ impl LocalTask {
     /// Whether an update is watching the task, which it does until the task has served for the
     /// monitor window.
     pub fn is_monitored(&self, task: &Task, now: Now) -> bool {
+        if task.proof_times.is_some() {
+            return task.monitor_ns.is_some() && self.status.proof < Proof::Window;
+        }
         let window = task.monitor_ns.filter(|_| !self.is_past_window).map(Duration::from_nanos);
         window.is_some_and(|window| {
             self.served_since.is_none_or(|since| now.instant - since < window)
@@ -384,7 +423,9 @@ impl LocalTask {
             monitored: self.is_monitored(task, now),
             excused: excuse.is_some(),
         };
-        let verdict = if task.terms.may_complete && end.success && !exit.interrupted {
+        let verdict = if end.excused && task.runs_at_most_once() {
+            ExitResponse::End(TaskState::Failed)
+        } else if task.terms.may_complete && end.success && !exit.interrupted {
             ExitResponse::End(TaskState::Complete)
         } else {
             self.history.judge(&task.spec.restart, &end)
@@ -405,7 +446,7 @@ impl LocalTask {
 
     fn note_exit(&mut self, task: &Task, id: ContainerId, exit: &Exit, end: &End) {
         self.forget_unreadiness();
-        self.status.ready = false;
+        self.leave_rotation(task);
         self.status.container = Some(exit.status(id));
         // A restarted daemon also finds exits that are recorded already, or that the managers asked
         // for.

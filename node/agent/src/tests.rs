@@ -3,6 +3,7 @@
 mod feed;
 mod lifecycle;
 mod prolongation;
+mod proof;
 mod published_ports;
 mod route_ports;
 mod search;

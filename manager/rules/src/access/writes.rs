@@ -22,7 +22,9 @@ pub(super) fn admit(sight: Sight<'_>, actions: &[StoreAction]) -> Result<(), Fai
             if let Object::Volume(volume) = object { volume_change(sight, volume) } else { Ok(()) }
         }
         StoreAction::Remove { key, .. } => change(sight, *key),
-        StoreAction::SetDesired { task_id, .. } => change(sight, ObjectKey::Task(*task_id)),
+        StoreAction::SetDesired { task_id, .. } | StoreAction::GiveUp { task_id } => {
+            change(sight, ObjectKey::Task(*task_id))
+        }
         _ => Err(beyond_stacks()),
     })
 }

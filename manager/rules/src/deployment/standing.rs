@@ -1,14 +1,15 @@
 //! Says which version each service runs after a deployment that has not simply completed.
 
 use super::steps::is_one_off;
+use crate::orchestrator::Proofs;
 use crate::rollback;
 use crate::task::serves;
 use shoal_model::control::{Running, VersionStanding};
+use shoal_model::proof::Proof;
 use shoal_model::service::UpdateState;
 use shoal_model::stack::{DeploymentState, Fate, Member, Role, Stack, Stage, StayReason};
 use shoal_model::{Service, ServiceMode, Timestamp, level};
 use shoal_store::State;
-use std::time::Duration;
 
 /// What a member runs now. `None` unless the deployment has failed, goes back, or has a canary.
 pub(super) fn of(
@@ -47,13 +48,13 @@ fn is_down(state: &State, member: &Member, service: &Service, now: Timestamp) ->
     let status = service.update_status.as_ref();
     let has_paused = status
         .is_some_and(|status| status.state.is_paused() && !status.held && !status.awaits_start);
-    let window = Duration::from_nanos(service.window_ns());
+    let proofs = Proofs { state, service, now: now.into() };
     let mut serving = state.tasks_by_service(service.id).filter(|task| serves(state, task));
     has_paused
         && matches!(member.stage, Stage::Failed(_))
         && service.spec.mode != (ServiceMode::Replicated { replicas: 0 })
         && !serving.any(|task| {
-            task.spec_version < service.spec_version || now.since(task.meta.updated_at) >= window
+            task.spec_version < service.spec_version || proofs.of(task) == Proof::Window
         })
 }
 

@@ -3,8 +3,8 @@
 //! Both count their slots from 1. A promotion therefore finds a new task beside an old one, as in
 //! an update that starts first, and the updater goes on from there.
 
+use super::desired::stop;
 use super::inputs::{DownNodes, Inputs, is_wanted};
-use super::places::end;
 use super::updater::{fail_by_requests, with_status};
 use super::{global, replicated};
 use crate::Pass;
@@ -12,7 +12,7 @@ use crate::access::Later;
 use crate::judge::ReleaseVerdict;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::service::{Canary, UpdateStatus};
-use shoal_model::{Service, ServiceMode, TaskState};
+use shoal_model::{Service, ServiceMode};
 
 /// Keeps the stable version at its full size, and the canary at its share, until a verdict ends it.
 pub(super) fn plan(inputs: &Inputs<'_>, canary: Canary) -> Pass {
@@ -44,7 +44,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, canary: Canary) -> Pass {
     let superseded = inputs.tasks().filter(|task| {
         is_wanted(task) && service.is_canary(task) && task.spec_version < service.spec_version
     });
-    pass.actions.extend(superseded.map(|task| end(task, TaskState::Shutdown)));
+    pass.actions.extend(superseded.map(|task| stop(inputs, task)));
     pass
 }
 
@@ -61,7 +61,7 @@ fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
             // for a moment.
             if actions.iter().any(ends_canary) {
                 let own = inputs.tasks().filter(|task| is_wanted(task) && service.is_canary(task));
-                actions.extend(own.map(|task| end(task, TaskState::Shutdown)));
+                actions.extend(own.map(|task| stop(inputs, task)));
             }
             Some(actions)
         }

@@ -3,9 +3,9 @@
 //! One write of the service marks a time as handled and begins its run. The store refuses that
 //! write if the service has changed, so no two leaders can act on the same time.
 
-use super::inputs::{Inputs, NodePresence, is_wanted};
+use super::desired::stop;
+use super::inputs::{Inputs, NodePresence, is_live, is_wanted};
 use super::new_task::TaskFactory;
-use super::places::{end, is_live};
 use crate::{CLOCK_SETBACK_MAX, Pass, rollback};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::schedule::{Overlap, RunState, Schedule};
@@ -30,8 +30,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce()
         true => waits_outdated(task),
         false => is_live(task),
     };
-    let ends =
-        tasks(inputs).filter(|task| is_over(task)).map(|task| end(task, TaskState::Shutdown));
+    let ends = tasks(inputs).filter(|task| is_over(task)).map(|task| stop(inputs, task));
     pass.actions.extend(ends);
     if is_running && pass.actions.is_empty() && !awaits_earlier_run(inputs, &mut pass) {
         pass = fill();
@@ -91,7 +90,11 @@ fn is_not_given_up(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
     if let NodePresence::Awaited(wait) = presence {
         pass.wake_after(wait);
     }
-    presence != NodePresence::Lost
+    if is_wanted(task) {
+        presence != NodePresence::Lost
+    } else {
+        !inputs.down_nodes.is_given_up(task)
+    }
 }
 
 /// How the current run has ended, if it has. A lost node fails the run of a global job and does not

@@ -1,9 +1,9 @@
 //! When an update has made no progress for too long. See docs/reference/updates.md.
 
-use super::inputs::{Inputs, is_wanted};
-use super::places::{is_current, is_live, is_serving};
+use super::inputs::{Inputs, is_live, is_serving, is_wanted};
 use super::ports;
 use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
+use super::version::is_current;
 use crate::slow_start::{DEADLINE_DEFAULT, start_period};
 use shoal_model::service::UpdateStatus;
 use shoal_model::time::human_duration;
@@ -35,7 +35,8 @@ pub(super) fn left(
     let retired = tasks.filter(|task| !is_wanted(task) && task.spec_version < service.spec_version);
     let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
     let hopeful = progress.steps.iter().filter(|step| step.stage != Stage::Failed);
-    let advanced = hopeful.filter_map(|step| step.new?.advanced_at);
+    let advanced =
+        hopeful.filter_map(|step| Some(step.new?.advanced_at.unwrap_or(step.new?.meta.created_at)));
     let ended = retired.chain(failed).map(|task| task.meta.updated_at);
     let ages = ended.chain(advanced).map(|at| inputs.now.age(at));
     let idle = ages.fold(inputs.now.age(status.started_at), Ord::min);
@@ -44,6 +45,8 @@ pub(super) fn left(
     let left = allowed.saturating_sub(idle.min(steady_for));
     let new = progress.steps.iter().filter_map(|step| step.new);
     let waited = new.filter_map(|task| ports::waited(inputs.state, task, inputs.now)).max();
+    // A rollback may keep a task that has been waiting since before it began.
+    let waited = waited.map(|waited| waited.min(inputs.now.age(status.started_at)));
     let for_port = ports::deadline(&service.spec).zip(waited);
     Some(
         for_port
@@ -83,7 +86,7 @@ pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option
     // A place is absent while its node is silent, and the task may be recovering all the same.
     let unfailed =
         progress.at(&[Stage::Moving, Stage::Absent]).filter(|step| step.failures.is_empty());
-    let tasks = unfailed.flat_map(|step| step.tasks.live()).map(|task| &**task);
+    let tasks = unfailed.flat_map(|step| step.tasks.live());
     let mut new = tasks.filter(|task| is_current(inputs.state, inputs.service, task));
     new.find(|task| is_starting(task) && task.spec.writes_data())
         .filter(|_| inputs.service.spec.update_deadline_ms.is_none())
@@ -107,7 +110,7 @@ pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
     let cause = match obstacle(inputs.state, inputs.service, inputs.now) {
         Some(Obstacle::Stuck(task)) => with_error(task, "is stuck"),
         Some(Obstacle::Starting(task)) => with_error(task, "is not serving"),
-        Some(Obstacle::OnProbation(_)) | None => String::new(),
+        Some(Obstacle::Unproven(_)) | None => String::new(),
     };
     format!("no progress within the deadline of {deadline:?}{cause}")
 }

@@ -1,55 +1,83 @@
 //! Global services: one task on every node that fits.
 
+use super::desired::stop;
 use super::inputs::{Inputs, ReplicaKey};
 use super::new_task::TaskFactory;
-use super::places::{Occupancy, end, places};
+use super::planner::{Occupancy, settle};
+use super::reason::{Reason, eviction, may_finish};
+use super::slot::{Vacancy, slots};
 use crate::Pass;
 use crate::task::placement_admits;
-use shoal_model::{Node, TaskState};
+use shoal_model::{Node, Task, TaskState};
+use shoal_store::holds_node;
 
 /// Settles the task of every node, and gives one to each node that fits and has none. Only a canary
 /// is limited to `nodes_max` of them.
 pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
     let mut pass = Pass::default();
     let placement = &inputs.service.spec.task.placement;
-    let places = places(inputs.service, inputs.tasks());
+    let slots = slots(inputs.service, inputs.tasks());
     let mut vacant = Vec::new();
     let mut room = usize::try_from(nodes_max).unwrap_or(usize::MAX);
-    for (place, tasks) in &places {
-        let node = match place {
-            ReplicaKey::Node(id) => inputs.state.node(*id),
-            ReplicaKey::Slot(_) => None,
+    let node_of = |key| match key {
+        ReplicaKey::Node(id) => inputs.state.node(id),
+        ReplicaKey::Slot(_) => None,
+    };
+    for (&key, slot) in &slots {
+        let node = node_of(key);
+        let admits = |node: &Node| {
+            placement_admits(node, placement)
+                && slot.live().all(|task| placement_admits(node, &task.spec.placement))
         };
-        if room == 0 || !node.is_some_and(|node| placement_admits(node, placement)) {
-            // A job that is done here must not run again when the node fits again.
-            let open =
-                tasks.wanted().filter(|it| !(it.of_job && it.status.state == TaskState::Complete));
-            let ends = open.map(|task| end(task, TaskState::Shutdown));
-            pass.actions.extend(ends);
+        if room == 0 || !node.is_some_and(|node| admits(node)) {
+            for task in slot.wanted() {
+                if !stays(inputs, task, &mut pass) {
+                    pass.actions.push(stop(inputs, task));
+                }
+            }
             continue;
         }
-        match tasks.settle(inputs, &mut pass) {
-            Occupancy::Vacant(not_before) => vacant.push((*place, not_before)),
-            Occupancy::Gone => vacant.push((*place, None)),
+        match settle(inputs, slot, &mut pass) {
+            Occupancy::Vacant(vacancy) => vacant.push((key, vacancy)),
+            Occupancy::Gone => vacant.push((key, Vacancy::default())),
             // A canary on a node that is down gets no requests, so another node may have one.
             Occupancy::Taken if node.is_some_and(|node| node.is_down()) => {}
             Occupancy::Taken | Occupancy::Leaving | Occupancy::Closing => room -= 1,
         }
     }
+    let new = inputs.state.nodes().map(|node| ReplicaKey::Node(node.id));
+    let new = new.filter(|key| !slots.contains_key(key)).map(|key| (key, Vacancy::default()));
     let takes = |node: &Node| node.takes_tasks() && placement_admits(node, placement);
-    let new = inputs
-        .state
-        .nodes()
-        .map(|node| (ReplicaKey::Node(node.id), node))
-        .filter(|(place, node)| !places.contains_key(place) && takes(node))
-        .map(|(place, _)| (place, None));
+    let open = vacant.into_iter().chain(new);
     let factory = TaskFactory::new(inputs);
-    let refill = vacant.into_iter().filter(|(place, _)| match place {
-        ReplicaKey::Node(id) => inputs.state.node(*id).is_some_and(|node| takes(node)),
-        ReplicaKey::Slot(_) => false,
-    });
-    for (place, not_before) in refill.chain(new).take(room) {
-        pass.actions.extend(factory.create(place, not_before));
+    for (key, vacancy) in open.filter(|it| node_of(it.0).is_some_and(|it| takes(it))).take(room) {
+        pass.actions.extend(factory.fill(key, vacancy));
     }
     pass
+}
+
+/// Whether a wanted task stays for now on a node that is not to have it. A job is left to finish.
+/// On a drained node a service stops last, because the other tasks may need it.
+fn stays(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
+    let state = inputs.state;
+    if !holds_node(task) {
+        // A job that is done here must not run again when the node fits again.
+        let is_done = task.status.state == TaskState::Complete || task.runs_at_most_once();
+        return task.of_job && task.status.state.is_terminal() && is_done;
+    }
+    let node = task.node_id.and_then(|id| state.node(id)).filter(|node| !node.is_down());
+    let is_needed = |node: &Node| {
+        let mut others = state.tasks_by_node(node.id).filter(|other| holds_node(other));
+        node.drain().is_some()
+            && task.status.state == TaskState::Running
+            && others.any(|other| other.slot != 0 || other.of_job)
+    };
+    match (node, eviction(state, task, inputs.now)) {
+        (Some(node), Some(Reason::Evicted(left))) => {
+            pass.wake_after(left);
+            if task.of_job { may_finish(task) } else { is_needed(node) }
+        }
+        (Some(_), None) => task.runs_at_most_once(),
+        _ => false,
+    }
 }

@@ -1,25 +1,53 @@
 //! The inputs of a decision about one service.
 
+use super::version::generation;
 use crate::judge::ReleaseVerdict;
-use crate::task::{fence_after_down, is_released, limit_after_down, longest_fence_timeout};
+use crate::task::{
+    fence_after_down, is_on_down_node, is_released, limit_after_down, longest_fence_timeout,
+};
 use crate::{IdSource, Moment};
 use shoal_model::spec::OnPartition;
-use shoal_model::{NodeId, NodeState, Service, Task, TaskState, fence};
+use shoal_model::{NodeId, NodeState, Service, Task, TaskId, TaskState, fence, level};
 use shoal_store::State;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Everything that a decision about a service may look at.
+/// How long a job that can't be restarted waits for its node before it has failed.
+const JOB_NODE_WAIT: Duration = Duration::from_secs(600);
+
+/// What the leader knows beyond the store.
+#[derive(Debug, Clone, Copy)]
+pub struct LeaderMemory<'a> {
+    /// For how long this leader has run without a stall. `None`: updates have no deadlines.
+    pub steady_for: Option<Duration>,
+    /// For how long each node that is down has been known to be.
+    pub down_for: &'a BTreeMap<NodeId, Duration>,
+    /// What the requests say about the service's update or canary.
+    pub verdict: ReleaseVerdict,
+    /// The tasks that must follow their group, or written project files, to another node.
+    pub stragglers: &'a BTreeSet<TaskId>,
+}
+
+impl LeaderMemory<'_> {
+    /// For a caller outside of the leader's loop.
+    pub const NONE: LeaderMemory<'static> = LeaderMemory {
+        steady_for: None,
+        down_for: &BTreeMap::new(),
+        verdict: ReleaseVerdict::NoObjection,
+        stragglers: &BTreeSet::new(),
+    };
+}
+
+/// Everything that a decision about a service may look at. See also [`LeaderMemory`].
 pub(crate) struct Inputs<'a> {
     pub(crate) state: &'a State,
     pub(crate) service: &'a Service,
     pub(crate) now: Moment,
-    /// For how long this leader has run without a stall. `None`: updates have no deadlines.
     pub(crate) steady_for: Option<Duration>,
-    /// What the requests say about the update or the canary.
     pub(crate) verdict: ReleaseVerdict,
+    pub(crate) stragglers: &'a BTreeSet<TaskId>,
     pub(crate) ids: &'a dyn IdSource,
     pub(crate) down_nodes: DownNodes<'a>,
     /// The spec versions of the tasks that the decision is about: all, except during a canary.
@@ -27,14 +55,29 @@ pub(crate) struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
-    /// The tasks that the decision is about. The new task of a move is left to the rebalancer until
-    /// it has passed its probation.
+    pub(crate) fn new(
+        state: &'a State,
+        service: &'a Service,
+        now: Moment,
+        LeaderMemory { steady_for, down_for, verdict, stragglers }: LeaderMemory<'a>,
+        ids: &'a dyn IdSource,
+    ) -> Self {
+        let (down_nodes, versions) = (DownNodes::new(state, service, now, down_for), 0..=u64::MAX);
+        Self { state, service, now, steady_for, verdict, stragglers, ids, down_nodes, versions }
+    }
+
+    /// The tasks that the decision is about.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &'a Arc<Task>> {
         let all = self.state.tasks_by_service(self.service.id);
-        let on_trial = self.state.move_on_trial(self.service).map(|it| it.new);
-        all.filter(move |task| {
-            self.versions.contains(&task.spec_version) && on_trial != Some(task.id)
-        })
+        all.filter(move |task| self.versions.contains(&task.spec_version))
+    }
+
+    pub(crate) fn generation(&self, task: &Task) -> u64 {
+        generation(self.state, self.service, task)
+    }
+
+    pub(crate) fn is_on_down_node(&self, task: &Task) -> bool {
+        is_on_down_node(self.state, task)
     }
 }
 
@@ -118,6 +161,14 @@ impl<'a> DownNodes<'a> {
         }
         let down_for = self.down_for.get(&node_id).copied().unwrap_or_default();
         let wait = match (task.on_partition, node.status.state == NodeState::Disconnected) {
+            _ if task.is_given_up => Duration::ZERO,
+            // Its next run must not start beside it either, unless a fence has ended it.
+            (fencing, _)
+                if task.runs_at_most_once()
+                    && (is_wanted(task) || fencing == OnPartition::Keep) =>
+            {
+                JOB_NODE_WAIT.max(self.grace)
+            }
             (OnPartition::Keep, false) => self.grace,
             (OnPartition::Keep, true) => Duration::ZERO,
             (OnPartition::Stop, false) => self.fence.max(self.grace),
@@ -125,8 +176,29 @@ impl<'a> DownNodes<'a> {
         };
         if down_for < wait { NodePresence::Awaited(wait - down_for) } else { NodePresence::Lost }
     }
+
+    /// Whether nothing has to wait for the end of this unwanted task. On a node that has returned,
+    /// even a task that was given up is waited for, because its end is about to be reported.
+    ///
+    /// Below feature level 11 the store does not record this, and each leader infers it anew.
+    pub(crate) fn is_given_up(&self, task: &Task) -> bool {
+        let node = task.node_id.and_then(|id| self.state.node(id));
+        if self.state.feature_level() >= level::V0_4 && node.is_some_and(|node| node.is_down()) {
+            return task.is_given_up;
+        }
+        self.of(task) == NodePresence::Lost
+    }
 }
 
 pub(crate) const fn is_wanted(task: &Task) -> bool {
     matches!(task.desired, TaskState::Ready | TaskState::Running)
+}
+
+pub(crate) const fn is_live(task: &Task) -> bool {
+    is_wanted(task) && !task.status.state.is_terminal()
+}
+
+/// Whether the task served at its node's last report, and is to stay.
+pub(crate) fn is_serving(task: &Task) -> bool {
+    is_live(task) && task.status.state == TaskState::Running && task.status.ready
 }

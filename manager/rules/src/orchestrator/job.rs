@@ -4,9 +4,8 @@
 //! The completed task stays wanted and keeps its place taken, so neither a new leader nor a short
 //! history repeats it.
 
+use super::desired::remove;
 use super::inputs::Inputs;
-use super::places::end;
-use shoal_model::TaskState;
 use shoal_model::command::StoreAction;
 
 /// Removes the tasks of earlier runs. Their places stay blocked until they have stopped.
@@ -14,7 +13,6 @@ pub(super) fn end_earlier_runs(inputs: &Inputs<'_>) -> Vec<StoreAction> {
     let tasks = inputs.state.tasks_by_service(inputs.service.id);
     tasks
         .filter(|task| task.spec_version < inputs.service.spec_version)
-        .filter(|task| task.desired < TaskState::Remove)
-        .map(|task| end(task, TaskState::Remove))
+        .filter_map(|task| remove(task))
         .collect()
 }

@@ -1,65 +1,68 @@
-//! Makes tasks from services, so that each place of a service (a slot, or a node of a global
-//! service) has one task.
+//! Makes tasks from services, so that each slot of a service (or each node of a global service) has
+//! one task. Nothing else starts, stops or replaces the task of a slot.
 //!
-//! The decision has stages: what becomes of a place's tasks (`places`, `restart`), which places
-//! there must be (`replicated`, `global`), and which are out of date (`updater`).
+//! * `replicated` and `global` decide which slots there must be.
+//! * `planner` decides one slot, from the facts in `slot`, `reason`, `proof` and `version`.
+//! * `turns` and `updater` choose the slots in which a planned replacement or an update goes on.
+//! * `desired` has the actions that change a desired state.
 
 mod canary;
 mod cron;
 mod deadline;
+mod desired;
 mod global;
 mod inputs;
 mod job;
 mod new_task;
 mod overlap;
 mod oversized;
-mod places;
+mod planner;
 mod ports;
 mod progress;
+mod proof;
+mod reason;
 mod replicated;
 mod restart;
+mod slot;
+mod turns;
 mod updater;
+mod version;
 
 use crate::expansion;
-use crate::judge::ReleaseVerdict;
 use crate::{IdSource, Moment, Pass, implied_job};
 pub use deadline::outlook;
-pub use inputs::{DownNodes, NodePresence};
-use inputs::{Inputs, ReplicaKey};
-pub use places::{is_current, probation_left};
+pub use desired::remove;
+pub use inputs::{DownNodes, LeaderMemory, NodePresence};
+use inputs::{Inputs, ReplicaKey, is_live};
 pub use ports::missed_port;
-pub use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
+pub use progress::{ATTEMPTS_PER_SLOT, Obstacle, obstacle};
+pub use proof::Proofs;
+pub(crate) use reason::{Reason, eviction};
 pub use restart::ended_badly;
-use shoal_model::{NodeId, Service, ServiceMode, Task, TaskState};
-use shoal_store::State;
-use std::collections::BTreeMap;
-use std::time::Duration;
+use shoal_model::{Service, ServiceMode, Task, TaskState};
+use shoal_store::{State, holds_node};
+pub use version::is_current;
 
-/// Decides about one service. `down_for` gives how long each node that is down has been known to
-/// be, and `verdict` what the requests say about its release.
+/// Decides about one service.
 pub fn plan_service(
     state: &State,
     service: &Service,
     now: Moment,
-    steady_for: Option<Duration>,
-    down_for: &BTreeMap<NodeId, Duration>,
-    verdict: ReleaseVerdict,
+    memory: LeaderMemory<'_>,
     ids: &dyn IdSource,
 ) -> Pass {
     if service.pending_delete {
         // The reaper takes the tasks away.
         return Pass::default();
     }
-    let inputs = Inputs {
-        state,
-        service,
-        now,
-        steady_for,
-        verdict,
-        ids,
-        down_nodes: DownNodes::new(state, service, now, down_for),
-        versions: 0..=u64::MAX,
-    };
+    let inputs = Inputs::new(state, service, now, memory, ids);
+    let mut pass = plan_tasks(&inputs);
+    desired::give_up_unwanted(&inputs, &mut pass);
+    pass
+}
+
+fn plan_tasks(inputs: &Inputs<'_>) -> Pass {
+    let Inputs { state, service, now, .. } = *inputs;
     let mut corrections = ports::corrections(state, service);
     if corrections.is_empty() {
         corrections = implied_job::plan(state, service, now);
@@ -71,19 +74,19 @@ pub fn plan_service(
         // The mark of an oversized service would replace the canary's status, and with that promote
         // it.
         let fits = expansion::own_bytes(state, &service.spec).is_ok();
-        return if fits { canary::plan(&inputs, trial) } else { Pass::default() };
+        return if fits { canary::plan(inputs, trial) } else { evict(inputs, Pass::default()) };
     }
-    if let Some(pass) = oversized::plan(&inputs) {
-        return pass;
+    if let Some(pass) = oversized::plan(inputs) {
+        return evict(inputs, pass);
     }
     let fill = || match service.spec.mode {
-        ServiceMode::Replicated { replicas } => replicated::plan(&inputs, replicas),
-        ServiceMode::Global => global::plan(&inputs, u64::MAX),
+        ServiceMode::Replicated { replicas } => replicated::plan(inputs, replicas),
+        ServiceMode::Global => global::plan(inputs, u64::MAX),
     };
     if let Some(schedule) = &service.spec.schedule {
-        return cron::plan(&inputs, schedule, fill);
+        return cron::plan(inputs, schedule, fill);
     }
-    let ends = service.spec.job.map(|_| job::end_earlier_runs(&inputs)).unwrap_or_default();
+    let ends = service.spec.job.map(|_| job::end_earlier_runs(inputs)).unwrap_or_default();
     if !ends.is_empty() {
         return Pass { actions: ends, wake_after: None };
     }
@@ -91,12 +94,20 @@ pub fn plan_service(
     // An update advances only when nothing else needs a change. Otherwise it waits for the next
     // pass, which sees the decisions above in the store.
     if pass.actions.is_empty() && service.spec.job.is_none() {
-        updater::plan(&inputs, &mut pass);
+        updater::plan(inputs, &mut pass);
     }
     pass
 }
 
-/// A new task for a slot. `None`: its placeholders make its spec too large.
+/// Stops the evicted tasks of a service that can get no replacements.
+fn evict(inputs: &Inputs<'_>, mut pass: Pass) -> Pass {
+    let placed = inputs.tasks().filter(|task| is_live(task) && holds_node(task));
+    let evicted = placed.filter(|task| eviction(inputs.state, task, inputs.now).is_some());
+    pass.actions.extend(evicted.map(|task| desired::stop(inputs, task)));
+    pass
+}
+
+/// A prepared task for a slot. `None`: its placeholders make its spec too large.
 pub fn task_for_slot(
     state: &State,
     service: &Service,
@@ -104,17 +115,6 @@ pub fn task_for_slot(
     now: Moment,
     ids: &dyn IdSource,
 ) -> Option<Task> {
-    let down_for = BTreeMap::new();
-    let down_nodes = DownNodes::new(state, service, now, &down_for);
-    let inputs = Inputs {
-        state,
-        service,
-        now,
-        steady_for: None,
-        verdict: ReleaseVerdict::NoObjection,
-        ids,
-        down_nodes,
-        versions: 0..=u64::MAX,
-    };
-    new_task::TaskFactory::new(&inputs).filled(ReplicaKey::Slot(slot), TaskState::Running, None)
+    let inputs = Inputs::new(state, service, now, LeaderMemory::NONE, ids);
+    new_task::TaskFactory::new(&inputs).filled(ReplicaKey::Slot(slot), TaskState::Ready, None)
 }

@@ -1,6 +1,9 @@
 //! A new task of a service.
 
 use super::inputs::{Inputs, ReplicaKey};
+use super::reason::Reason;
+use super::slot::Vacancy;
+use super::version::{is_current, is_updating, keeps_versions, service_of};
 use crate::awaited_ports::awaited_ports;
 use crate::defaults::{probe_host, route_ports};
 use crate::expansion::container_of;
@@ -8,52 +11,102 @@ use crate::volumes::anonymous;
 use crate::{implied_job, slow_start, stop_order};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::lifecycle::TaskTerms;
+use shoal_model::proof::ProofTimes;
 use shoal_model::route::Host;
 use shoal_model::spec::RestartCondition;
-use shoal_model::{Meta, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
+use shoal_model::{Meta, Service, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
+use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Makes tasks that share one copy of the spec.
+/// The longest minimum healthy time of a task that replaces one of its own version. The version is
+/// known to work, and a drain must not run into its timeout because of a long monitor window.
+const MOVED_MIN_HEALTHY_MAX_NS: u64 = 60_000_000_000;
+
+/// Makes tasks of one version, which share one copy of the spec.
 pub(crate) struct TaskFactory<'a> {
     inputs: &'a Inputs<'a>,
+    /// The service as it is, or as it was for an earlier version.
+    service: Cow<'a, Service>,
     spec: Arc<TaskSpec>,
+    version: u64,
     route_ports: Vec<u16>,
     probe_host: Option<Host>,
     terms: TaskTerms,
+    proof_times: Option<ProofTimes>,
 }
 
 impl<'a> TaskFactory<'a> {
+    /// A factory for the current version.
     pub(crate) fn new(inputs: &'a Inputs<'a>) -> Self {
-        let mut spec = inputs.service.spec.task.clone();
-        if inputs.service.spec.job.is_some() && spec.restart.condition == RestartCondition::Any {
+        Self::of(inputs, Cow::Borrowed(inputs.service))
+    }
+
+    /// A factory for the version of an outdated task. `None` if that can't be made any more.
+    pub(crate) fn of_version(inputs: &'a Inputs<'a>, old: &Task) -> Option<Self> {
+        let service = service_of(inputs.state, inputs.service, old)?;
+        Some(Self {
+            version: old.version,
+            route_ports: old.route_ports.clone(),
+            probe_host: old.probe_host.clone(),
+            ..Self::of(inputs, Cow::Owned(service))
+        })
+    }
+
+    /// A factory for the successor of a task that must leave its node.
+    pub(crate) fn to_replace(inputs: &'a Inputs<'a>, old: &Task, reason: Reason) -> Self {
+        let Inputs { state, service, .. } = *inputs;
+        let is_kept = keeps_versions(service) && !is_current(state, service, old);
+        let own = is_kept.then(|| Self::of_version(inputs, old)).flatten();
+        let mut factory = own.unwrap_or_else(|| Self::new(inputs));
+        if reason.is_planned() && !factory.is_monitored() {
+            let times = service.proof_times();
+            let min_healthy_ns = times.min_healthy_ns.min(MOVED_MIN_HEALTHY_MAX_NS);
+            factory.proof_times = Some(ProofTimes { min_healthy_ns, ..times });
+        }
+        factory
+    }
+
+    fn of(inputs: &'a Inputs<'a>, service: Cow<'a, Service>) -> Self {
+        let state = inputs.state;
+        let mut spec = service.spec.task.clone();
+        if service.spec.job.is_some() && spec.restart.condition == RestartCondition::Any {
             spec.restart.condition = RestartCondition::OnFailure;
         }
         Self {
             inputs,
             spec: Arc::new(spec),
-            route_ports: route_ports(inputs.state, inputs.service),
-            probe_host: probe_host(inputs.state, inputs.service),
+            version: service.version_of_new_tasks(),
+            route_ports: route_ports(state, &service),
+            probe_host: probe_host(state, &service),
             terms: TaskTerms {
-                start_grace: slow_start::grace(inputs.state, inputs.service),
+                start_grace: slow_start::grace(state, &service),
                 inherits_from: None,
-                may_complete: implied_job::is_on_trial(inputs.state, inputs.service, inputs.now),
-                is_awaited: slow_start::is_awaited_server(inputs.state, inputs.service),
+                may_complete: implied_job::is_on_trial(state, &service, inputs.now),
+                is_awaited: slow_start::is_awaited_server(state, &service),
                 depends_on: Vec::new(),
             },
+            proof_times: service.unfinished_update().map(|_| inputs.service.proof_times()),
+            service,
         }
     }
 
-    /// The creation of a task in `place`; nothing is left to allocate, so that it is pending at
-    /// once. `None`: the values of its node make its spec too large.
-    pub(crate) fn create(
-        &self,
-        place: ReplicaKey,
-        not_before: Option<Timestamp>,
-    ) -> Option<StoreAction> {
-        self.make(place, TaskState::Running, not_before)
+    pub(crate) fn is_current(&self) -> bool {
+        self.service.spec_version == self.inputs.service.spec_version
     }
 
-    /// Works like [`Self::create`], but the task only gets ready to start.
+    /// Whether the tasks are those of a running update, which fails if one of them does.
+    fn is_monitored(&self) -> bool {
+        self.is_current() && is_updating(&self.service)
+    }
+
+    /// The creation of a task in a vacant slot. Nothing is left to allocate, so it is pending at
+    /// once. `None`: the values of its node make its spec too large.
+    pub(crate) fn fill(&self, place: ReplicaKey, vacancy: Vacancy<'_>) -> Option<StoreAction> {
+        let own = vacancy.version_of.and_then(|old| Self::of_version(self.inputs, old));
+        own.as_ref().unwrap_or(self).make(place, TaskState::Running, vacancy.not_before)
+    }
+
+    /// Works like [`Self::fill`], but the task only gets ready to start.
     pub(crate) fn prepare(
         &self,
         place: ReplicaKey,
@@ -64,7 +117,7 @@ impl<'a> TaskFactory<'a> {
 
     /// A task that is made now would have another spec than `task`, which is not assigned yet.
     pub(crate) fn would_differ(&self, task: &Task) -> bool {
-        let Ok(made) = container_of(self.inputs.state, self.inputs.service, task) else {
+        let Ok(made) = container_of(self.inputs.state, &self.service, task) else {
             return true;
         };
         let container = made.unwrap_or_else(|| self.spec.container.clone());
@@ -90,8 +143,8 @@ impl<'a> TaskFactory<'a> {
         let mut task = self.unfilled(place, desired, not_before);
         task.terms.depends_on = stop_order::dependencies(self.inputs.state, self.inputs.service);
         task.terms.inherits_from = anonymous::holder(self.inputs.state, &task).map(|old| old.id);
-        task.awaited_ports = awaited_ports(self.inputs.state, self.inputs.service, &task);
-        if let Some(container) = container_of(self.inputs.state, self.inputs.service, &task).ok()? {
+        task.awaited_ports = awaited_ports(self.inputs.state, &self.service, &task);
+        if let Some(container) = container_of(self.inputs.state, &self.service, &task).ok()? {
             task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
         }
         Some(task)
@@ -104,10 +157,8 @@ impl<'a> TaskFactory<'a> {
         desired: TaskState,
         not_before: Option<Timestamp>,
     ) -> Task {
-        let service = self.inputs.service;
+        let service = &*self.service;
         let now = self.inputs.now.wall;
-        let updating =
-            service.update_status.as_ref().is_some_and(|update| update.state.is_moving());
         let node_id = match place {
             ReplicaKey::Slot(_) => None,
             ReplicaKey::Node(node_id) => Some(node_id),
@@ -131,7 +182,7 @@ impl<'a> TaskFactory<'a> {
                 ..TaskStatus::default()
             },
             volumes: Vec::new(),
-            monitor_ns: updating.then_some(service.window_ns()),
+            monitor_ns: self.is_monitored().then(|| service.window_ns()),
             endpoints: Vec::new(),
             not_before,
             of_job: service.spec.job.is_some(),
@@ -143,8 +194,11 @@ impl<'a> TaskFactory<'a> {
             awaited_ports: None,
             probe_host: self.probe_host.clone(),
             terms: self.terms.clone(),
-            version: service.version_of_new_tasks(),
+            version: self.version,
             stack: service.stack.clone(),
+            proof_times: self.proof_times,
+            skips_draining: false,
+            is_given_up: false,
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Tasks that wait for the ports of their routes: which ports these are, and for how long the tasks
 //! may wait.
 
-use super::places::is_live;
+use super::inputs::is_live;
 use crate::Moment;
-use crate::defaults::route_ports;
+use crate::defaults::{moved_port, route_ports};
 use crate::slow_start::{self, start_period};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::{Service, ServiceSpec, Task, TaskState, TaskStatus};
@@ -16,7 +16,8 @@ const DEADLINE_DEFAULT: Duration = Duration::from_secs(120);
 
 /// Most changes of the routes replace no task, so a task that is not ready may be waiting for a
 /// port that no route has any more. This gives such tasks the present ports. A task that serves is
-/// never written, because that would restart its probation.
+/// never written, because below feature level 11 that would restart its
+/// monitor window.
 pub(super) fn corrections(state: &State, service: &Service) -> Vec<StoreAction> {
     let ports = route_ports(state, service);
     let tasks = state.tasks_by_service(service.id).filter(|task| {
@@ -24,6 +25,8 @@ pub(super) fn corrections(state: &State, service: &Service) -> Vec<StoreAction> 
             && task.status.state == TaskState::Running
             && !task.status.ready
             && task.route_ports != ports
+            // An outdated task keeps getting its requests at its own port.
+            && (task.spec_version >= service.spec_version || moved_port(task, &ports).is_none())
     });
     let corrected = tasks.map(|task| Task { route_ports: ports.clone(), ..Task::clone(task) });
     corrected.map(|task| StoreAction::Update(Object::Task(Box::new(task)))).collect()
@@ -54,8 +57,8 @@ pub fn missed_port(state: &State, service: &Service, task: &Task, now: Moment) -
     let why = task.status.err.trim_start_matches(TaskStatus::UNREADY_BECAUSE);
     (waited(state, task, now)? >= deadline).then(|| {
         format!(
-            "`{}` does not serve after {deadline:?}: {why}. Check the port of the route; if the \
-             program needs longer to start, raise `--update-deadline` (`x-update-deadline` in a file)",
+            "`{}` does not serve after {deadline:?}: {why}. Check the port of the route, or the \
+             published one; if the program needs longer to start, raise `--update-deadline` (`x-update-deadline` in a file)",
             task.name()
         )
     })

@@ -1,22 +1,25 @@
 //! How far each place of a service is in an update. The updater acts on this, and `svc explain`
 //! reports it.
 
-use super::inputs::{ReplicaKey, is_wanted};
-use super::places::{PlaceTasks, is_current, is_live, is_serving, places, probation_left};
+use super::inputs::{ReplicaKey, is_live, is_serving, is_wanted};
+use super::proof::Proofs;
 use super::restart::ended_badly;
+use super::slot::{Slot, slots};
+use super::version::{is_current, keeps_versions};
 use crate::Moment;
 use crate::home;
+use crate::task::placement_admits;
 use crate::together::tie_of;
-use shoal_model::spec::{FailureAction, NodeNetwork, OnPartition};
+use shoal_model::proof::Proof;
+use shoal_model::spec::FailureAction;
 use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::volume::SlotKey;
-use shoal_model::{Service, Task, TaskState, Timestamp};
+use shoal_model::{Availability, Service, ServiceMode, Task, TaskState, Timestamp};
 use shoal_store::{State, check_fit, holds_node};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// Failed tasks in one place after which an update that tolerates failures moves on.
-pub const ATTEMPTS_PER_PLACE: usize = 2;
+pub const ATTEMPTS_PER_SLOT: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -30,7 +33,7 @@ pub(super) enum Stage {
     Cramped,
     /// The successor fits nowhere, and stopping the old task would not help.
     Blocked,
-    /// The old task is stopping, or the new one is starting or on probation.
+    /// The old task is stopping, or the new one is starting or has not proved itself.
     Moving,
     /// The new task has passed its health check beside the old one.
     Overlapping,
@@ -43,10 +46,13 @@ pub(super) enum Stage {
     Done,
 }
 
+/// Stages that count against the parallelism.
+pub(super) const IN_FLIGHT: [Stage; 3] = [Stage::Moving, Stage::Overlapping, Stage::Displaced];
+
 /// The state of one place during an update.
 pub(super) struct Step<'a> {
     pub(super) place: ReplicaKey,
-    pub(super) tasks: PlaceTasks<'a>,
+    pub(super) tasks: Slot<'a>,
     pub(super) stage: Stage,
     /// The wanted task of the current version.
     pub(super) new: Option<&'a Task>,
@@ -59,7 +65,7 @@ pub(super) struct Step<'a> {
 pub(super) struct Progress<'a> {
     state: &'a State,
     service: &'a Service,
-    now: Moment,
+    pub(super) proofs: Proofs<'a>,
     started_at: Timestamp,
     /// The places in the order of replacement: those with the least to lose come first.
     pub(super) steps: Vec<Step<'a>>,
@@ -69,9 +75,13 @@ impl<'a> Progress<'a> {
     pub(super) fn of(state: &'a State, service: &'a Service, now: Moment) -> Self {
         let started_at =
             service.update_status.as_ref().map_or(now.wall, |status| status.started_at);
-        let mut progress = Self { state, service, now, started_at, steps: Vec::new() };
-        let mut steps: Vec<_> = places(service, state.tasks_by_service(service.id))
+        let proofs = Proofs { state, service, now };
+        let mut progress = Self { state, service, proofs, started_at, steps: Vec::new() };
+        // The task of a global service on a drained node is not updated, but stopped.
+        let is_drained = |key: &ReplicaKey| matches!(key, ReplicaKey::Node(id) if state.node(*id).is_some_and(|it| it.drain().is_some()));
+        let mut steps: Vec<_> = slots(service, state.tasks_by_service(service.id))
             .into_iter()
+            .filter(|(key, slot)| !is_drained(key) || slot.wanted().next().is_none())
             .filter(|(_, place)| place.tasks.iter().any(|task| task.desired != TaskState::Remove))
             .map(|(place, tasks)| progress.step(place, tasks))
             .collect();
@@ -79,7 +89,7 @@ impl<'a> Progress<'a> {
         let gained = steps.iter().filter(|step| progress.has_gained_node(step)).count();
         let displaced = steps.iter_mut().filter(|step| step.stage == Stage::Displaced);
         displaced.take(gained).for_each(|step| step.stage = Stage::Absent);
-        let worth = |task: &&Task| (progress.serves(task), progress.is_proven(task));
+        let worth = |task: &&Task| (progress.serves(task), proofs.of(task) > Proof::None);
         steps.sort_by_cached_key(|step| (step.old.iter().map(worth).max(), step.place));
         progress.steps = steps;
         progress
@@ -89,16 +99,31 @@ impl<'a> Progress<'a> {
         self.steps.iter().filter(|step| stages.contains(&step.stage))
     }
 
-    /// A crash of the place's new task that its node has repaired, because the monitor window was
-    /// over. It counts as a failure only if the service rolls back by default, and only while it
-    /// can still go back.
-    pub(super) fn late_crash(&self, step: &Step<'a>) -> Option<&'a ExitRecord> {
-        let status = self.service.update_status.as_ref()?;
-        let counts = self.service.rolls_back_by_default()
+    /// A crash of the slot's new task that its node has repaired. It is a failure if the task was
+    /// made during a pause, and has yet to serve for its monitor window. After that window it is
+    /// one only if the service rolls back by default, and only while it can still go back.
+    pub(super) fn repaired_crash(&self, step: &Step<'a>) -> Option<&'a ExitRecord> {
+        let (status, new) = self.service.update_status.as_ref().zip(step.new)?;
+        let is_unproven = new.proof_times.is_some() && new.status.proof < Proof::Window;
+        let counts_late = self.service.rolls_back_by_default()
             && !status.state.is_rollback()
-            && self.service.rollout().failure_action == FailureAction::Rollback;
-        let new = step.new.filter(|new| counts && self.is_own(new))?;
-        new.status.exits.iter().find(|exit| exit.is_crash())
+            && self.service.rollout().failure_action == FailureAction::Rollback
+            && self.is_own(new);
+        let counts = |exit: &ExitRecord| counts_late || (is_unproven && exit.at >= self.started_at);
+        new.status.exits.iter().find(|exit| exit.is_crash() && counts(exit))
+    }
+
+    /// Whether the service needs a task, and no slot has been able to try the new version. Nothing
+    /// is known about that version then.
+    pub(super) fn is_untried(&self) -> bool {
+        let needs_task = match self.service.spec.mode {
+            ServiceMode::Replicated { replicas } => replicas > 0,
+            ServiceMode::Global => self.state.nodes().any(|node| {
+                node.spec.availability == Availability::Active
+                    && placement_admits(node, &self.service.spec.task.placement)
+            }),
+        };
+        needs_task && self.steps.iter().all(|step| step.stage == Stage::Absent)
     }
 
     /// How many places have had their turn in this update, or have it now.
@@ -135,14 +160,17 @@ impl<'a> Progress<'a> {
     /// its window, and another place still can do so or has failed to. Parallelism 0 asks to
     /// replace all tasks at once.
     pub(super) fn last_good(&self) -> Option<ReplicaKey> {
-        let mut new = self.steps.iter().filter_map(|step| step.new);
-        let has_lasted = |task: &Task| self.window_left(task) == Some(Duration::ZERO);
-        if self.service.rollout().parallelism == 0 || new.any(has_lasted) {
+        if self.service.rollout().parallelism == 0 || self.is_version_proven() {
             return None;
         }
-        let last = self.steps.last().filter(|step| step.old.iter().any(|old| self.serves(old)))?;
+        let is_good = |step: &Step<'_>, old: &Task| {
+            self.serves(old) || (self.is_restored(step, old) && old.status.has_had_no_fault())
+        };
+        let last =
+            self.steps.last().filter(|step| step.old.iter().any(|old| is_good(step, old)))?;
         let is_trial = |step: &Step<'_>| match step.stage {
-            Stage::Absent | Stage::Blocked => false,
+            Stage::Absent => self.is_lost_trial(step) || self.awaits_failover(step),
+            Stage::Blocked => false,
             Stage::Done => step.new.is_some_and(is_live),
             Stage::Moving | Stage::Overlapping | Stage::Displaced | Stage::Failed => true,
             Stage::Outdated | Stage::Preparing | Stage::Prepared | Stage::Cramped => {
@@ -152,69 +180,100 @@ impl<'a> Progress<'a> {
         self.steps.iter().any(is_trial).then_some(last.place)
     }
 
-    /// The rest of the monitor window, which is longer than the default probation. `None` if the
-    /// task does not serve.
-    pub(super) fn window_left(&self, task: &Task) -> Option<Duration> {
-        let window_ns = if task.status.has_flapped() { 0 } else { self.service.window_ns() };
-        let window = Duration::from_nanos(window_ns);
-        self.serves(task).then(|| window.saturating_sub(self.now.age(task.meta.updated_at)))
+    /// Whether a task of the new version serves, and has done so for its whole monitor window.
+    fn is_version_proven(&self) -> bool {
+        let mut new = self.steps.iter().filter_map(|step| step.new);
+        new.any(|task| self.serves(task) && self.proofs.of(task) == Proof::Window)
     }
 
-    /// Whether the place's new task starts before the old one stops. Even with start-first there
-    /// are exceptions: a volume has one writer at a time, a fenced task never runs beside another,
-    /// and a job that runs to completion never takes over from a running task. In the host's
-    /// network the old task would answer the probes of the new one.
+    /// How many slots count against the parallelism.
+    ///
+    /// Until the version has proved itself, that includes a slot which has lost its node after the
+    /// update had stopped its old task. The new version may even be the cause.
+    pub(super) fn in_flight(&self) -> usize {
+        let lost = self.at(&[Stage::Absent]).filter(|step| self.is_lost_trial(step)).count();
+        self.at(&IN_FLIGHT).count() + if lost == 0 || self.is_version_proven() { 0 } else { lost }
+    }
+
+    fn is_lost_trial(&self, step: &Step<'_>) -> bool {
+        let is_trial = |task: &Task| {
+            task.spec_version >= self.service.spec_version
+                && task.status.state >= TaskState::Assigned
+                // A resumed update counts as a new one.
+                && (self.is_own(task) || self.is_unproven(task))
+        };
+        keeps_versions(self.service)
+            && step.old.iter().all(|old| !holds_node(old))
+            && step.tasks.all().any(is_trial)
+    }
+
+    /// Whether an update has made the task, and it has not served for its monitor window.
+    fn is_unproven(&self, task: &Task) -> bool {
+        task.monitor_ns.is_some() && self.proofs.of(task) < Proof::Window
+    }
+
+    /// Whether the slot will get a task on another node once the wait for its node is over. A
+    /// service's own node timeout can be long, so it counts only for a slot that an update has
+    /// taken.
+    fn awaits_failover(&self, step: &Step<'_>) -> bool {
+        let spec = &self.service.spec;
+        let can_move = |task: &Task| {
+            holds_node(task)
+                && task.volumes.is_empty()
+                && (spec.down_limit_ms.is_none() || self.is_unproven(task))
+        };
+        spec.mode != ServiceMode::Global
+            && step.tasks.live().next().is_some()
+            && step.tasks.live().all(can_move)
+    }
+
+    /// Whether the outdated task replaces a lost or moved one, and is on its way to serving.
+    pub(super) fn is_restored(&self, step: &Step<'_>, old: &Task) -> bool {
+        keeps_versions(self.service)
+            && is_live(old)
+            && !self.awaits_lost_node(old)
+            && old.status.refusals.is_empty()
+            && step.tasks.is_restored(old)
+    }
+
+    /// Whether the slot's new task starts before the old one stops. A job that runs to completion
+    /// never takes over from a running task.
     pub(super) fn starts_first(&self, step: &Step<'_>) -> bool {
         let completed = |task: &Task| task.status.state == TaskState::Complete && self.is_own(task);
-        let shares_volumes =
-            |old: &Task| self.service.has_route_defaults() && !old.spec.writes_data();
-        self.service.starts_first()
-            && self.service.spec.task.node_network != Some(NodeNetwork::Host)
-            && step.old.iter().all(|old| {
-                (old.volumes.is_empty() || shares_volumes(old))
-                    && old.on_partition == OnPartition::Keep
-            })
-            && !step.tasks.tasks.iter().any(|task| completed(task))
+        step.tasks.starts_first(self.service) && !step.tasks.all().any(completed)
     }
 
-    /// The new task of the place has no node, and is there to replace a task whose node is down.
-    pub(super) fn is_standby(&self, step: &Step<'_>) -> bool {
-        step.new.is_some_and(|new| new.node_id.is_none()) && self.has_stranded_task(step)
-    }
-
-    /// Returns a standby task (see `is_standby`) that was made before the update.
-    pub(super) fn outdated_standby(&self, step: &Step<'a>) -> Option<&'a Task> {
-        step.old.iter().copied().find(|old| old.node_id.is_none() && self.has_stranded_task(step))
-    }
-
-    fn has_stranded_task(&self, step: &Step<'_>) -> bool {
-        step.tasks.live().any(|task| holds_node(task) && self.awaits_lost_node(task))
+    /// Whether the slot has an outdated task that runs, or can be expected to.
+    fn has_old(&self, step: &Step<'_>) -> bool {
+        step.old.iter().any(|old| !self.awaits_lost_node(old) && old.status.refusals.is_empty())
     }
 
     /// Tasks of the place that take up room on a reachable node.
     pub(super) fn placed(&self, step: &Step<'a>) -> impl Iterator<Item = &'a Task> {
-        let tasks = step.tasks.tasks.iter().map(|&task| &**task);
-        tasks.filter(|task| holds_node(task) && !self.awaits_lost_node(task))
+        step.tasks.all().filter(|task| holds_node(task) && !self.awaits_lost_node(task))
     }
 
-    fn step(&self, place: ReplicaKey, tasks: PlaceTasks<'a>) -> Step<'a> {
-        let all = || tasks.tasks.iter().map(|&task| &**task);
-        let (mut new, old): (Vec<_>, Vec<_>) = all()
+    fn step(&self, place: ReplicaKey, tasks: Slot<'a>) -> Step<'a> {
+        let all = || tasks.all();
+        let (new, old): (Vec<_>, Vec<_>) = all()
             .filter(|task| is_wanted(task))
             .partition(|task| is_current(self.state, self.service, task));
         let failures = all().filter(|task| has_failed(task) && self.is_own(task)).collect();
-        let mut step = Step { place, tasks, stage: Stage::Outdated, new: new.pop(), old, failures };
+        // A task that a drain is about to replace stands for its slot as long as it serves.
+        let new = new.into_iter().max_by_key(|task| self.proofs.has_passed(task));
+        let mut step = Step { place, tasks, stage: Stage::Outdated, new, old, failures };
         step.stage = self.stage(&step);
         step
     }
 
     fn stage(&self, step: &Step<'a>) -> Stage {
-        if step.failures.len() >= ATTEMPTS_PER_PLACE {
+        if step.failures.len() >= ATTEMPTS_PER_SLOT {
             return Stage::Failed;
         }
         let is_occupied = self.placed(step).next().is_some();
         let Some(new) = step.new else {
             return match (step.old.is_empty(), is_occupied) {
+                (false, _) if self.is_out_of_reach(step) => Stage::Absent,
                 (false, _) => Stage::Outdated,
                 (true, true) => Stage::Moving,
                 (true, false) => Stage::Absent,
@@ -223,12 +282,13 @@ impl<'a> Progress<'a> {
         if !is_live(new) {
             return if has_failed(new) { Stage::Failed } else { Stage::Done };
         }
-        if self.awaits_lost_node(new) || self.is_standby(step) {
+        let is_refused = !new.status.refusals.is_empty();
+        if self.awaits_lost_node(new) && !self.has_old(step) {
             return Stage::Absent;
         }
-        let is_refused = !new.status.refusals.is_empty();
-        let passed = self.is_proven(new) || (is_serving(new) && new.spec.has_health_check());
-        match step.old.first() {
+        let passed = self.proofs.has_passed(new);
+        match step.old.iter().max_by_key(|old| holds_node(old) && !self.awaits_lost_node(old)) {
+            Some(_) if is_refused && !self.has_old(step) => Stage::Absent,
             Some(old) if is_refused => self.stage_without_node(new, old),
             Some(_) if new.desired == TaskState::Ready => match new.status.state {
                 TaskState::Ready => Stage::Prepared,
@@ -241,6 +301,12 @@ impl<'a> Progress<'a> {
             Some(_) | None if self.is_written_off(new) => Stage::Failed,
             Some(_) | None => Stage::Moving,
         }
+    }
+
+    /// Whether the slot's old tasks are left alone until their nodes return.
+    fn is_out_of_reach(&self, step: &Step<'_>) -> bool {
+        keeps_versions(self.service)
+            && step.old.iter().all(|old| holds_node(old) && self.awaits_lost_node(old))
     }
 
     /// Refusals can be stale and do not say whose room is missing, so this checks the store itself.
@@ -272,7 +338,7 @@ impl<'a> Progress<'a> {
     /// never reported as failed.
     fn is_written_off(&self, task: &Task) -> bool {
         self.service.rollout().failure_action == FailureAction::Continue
-            && task.status.exits.len() >= ATTEMPTS_PER_PLACE
+            && task.status.exits.len() >= ATTEMPTS_PER_SLOT
     }
 
     fn has_stopped_old(&self, step: &Step<'_>) -> bool {
@@ -300,10 +366,6 @@ impl<'a> Progress<'a> {
         is_serving(task) && !self.awaits_lost_node(task)
     }
 
-    fn is_proven(&self, task: &Task) -> bool {
-        probation_left(self.state, self.service, task, self.now) == Some(Duration::ZERO)
-    }
-
     fn awaits_lost_node(&self, task: &Task) -> bool {
         let lost = |id| self.state.node(id).is_none_or(|node| node.is_down());
         let slot = SlotKey { service_id: task.service_id, slot: task.slot };
@@ -329,7 +391,7 @@ pub enum Obstacle<'a> {
     /// The task does not serve yet.
     Starting(&'a Task),
     /// The task serves, but has not done so for long enough.
-    OnProbation(&'a Task),
+    Unproven(&'a Task),
 }
 
 /// What the service's update is waiting for, if anything.
@@ -337,8 +399,8 @@ pub fn obstacle<'a>(state: &'a State, service: &'a Service, now: Moment) -> Opti
     let progress = Progress::of(state, service, now);
     let first = |stage| progress.at(&[stage]).find_map(|step| step.new);
     let moving = first(Stage::Moving).map(|task| match is_serving(task) {
-        _ if task.status.exits.len() >= ATTEMPTS_PER_PLACE => Obstacle::Stuck(task),
-        true => Obstacle::OnProbation(task),
+        _ if task.status.exits.len() >= ATTEMPTS_PER_SLOT => Obstacle::Stuck(task),
+        true => Obstacle::Unproven(task),
         false => Obstacle::Starting(task),
     });
     moving

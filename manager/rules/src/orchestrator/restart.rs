@@ -7,7 +7,6 @@
 use super::inputs::{Inputs, is_wanted};
 use shoal_model::spec::RestartCondition;
 use shoal_model::{Task, TaskState, Timestamp};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// First wait before a place that keeps failing is tried again; it doubles each time.
@@ -27,9 +26,10 @@ pub(crate) enum RestartDecision {
 
 /// Decides about `task`, which ended without being asked to. `place` holds the tasks of its place,
 /// oldest first.
-pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> RestartDecision {
+pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> RestartDecision {
     let policy = &task.spec.restart;
     let again = match (task.status.state, policy.condition) {
+        _ if task.runs_at_most_once() => false,
         // The task is not at fault, because its node is gone.
         (TaskState::Orphaned, _) => return RestartDecision::Replace(None),
         (_, RestartCondition::None) => false,
@@ -41,14 +41,19 @@ pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> R
     if !again || is_spent(inputs, place, task) {
         return RestartDecision::Stay;
     }
-    let wait =
-        policy.delay_ns.map_or(Duration::ZERO, Duration::from_nanos).max(back_off(place, task));
-    RestartDecision::Replace((!wait.is_zero()).then(|| inputs.now.wall.plus(wait)))
+    RestartDecision::Replace(retry_at(inputs, place, task))
+}
+
+/// The time before which no successor of the ended `task` may start.
+pub(crate) fn retry_at(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> Option<Timestamp> {
+    let delay = task.spec.restart.delay_ns.map_or(Duration::ZERO, Duration::from_nanos);
+    let wait = delay.max(back_off(place, task));
+    (!wait.is_zero()).then(|| inputs.now.wall.plus(wait))
 }
 
 /// The explicit number of attempts within the window is used up, counting local repairs and
 /// replacements.
-fn is_spent(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> bool {
+fn is_spent(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> bool {
     let policy = &task.spec.restart;
     let Some(max_attempts) = policy.attempts_max() else {
         return false;
@@ -64,7 +69,7 @@ fn is_spent(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> bool {
 
 /// Doubles with each task of the place and version that ended badly in a row; a first failure is
 /// retried at once, a first rejection after a moment, since nothing will have changed.
-fn back_off(place: &[&Arc<Task>], task: &Task) -> Duration {
+fn back_off(place: &[&Task], task: &Task) -> Duration {
     if !ended_badly(task) {
         return Duration::ZERO;
     }
@@ -84,14 +89,10 @@ fn back_off(place: &[&Arc<Task>], task: &Task) -> Duration {
 }
 
 /// The tasks of the place and version that ended by themselves.
-fn ended_alike<'p>(place: &'p [&Arc<Task>], task: &'p Task) -> impl Iterator<Item = &'p Task> + 'p {
-    place
-        .iter()
-        .map(|other| &***other)
-        .filter(|other| other.spec_version == task.spec_version)
-        .filter(|other| {
-            ended_badly(other) || other.status.state == TaskState::Complete || other.id == task.id
-        })
+fn ended_alike<'p>(place: &'p [&'p Task], task: &'p Task) -> impl Iterator<Item = &'p Task> + 'p {
+    place.iter().copied().filter(|other| other.spec_version == task.spec_version).filter(|other| {
+        ended_badly(other) || other.status.state == TaskState::Complete || other.id == task.id
+    })
 }
 
 fn has_ended(task: &Task) -> bool {

@@ -3,28 +3,34 @@
 //! A successor is first prepared beside the old task: it gets a node and its image. Stop-first then
 //! stops the old task, and start-first starts the new one. In either order the old task stops first
 //! if the successor needs its room. The place counts against the parallelism until the new task has
-//! passed its health check or its probation.
+//! passed its health check, or has served for the minimum healthy time.
 //!
 //! While a [verdict](crate::judge) on the requests is pending, both versions serve and the update
 //! takes no step.
 
 use super::deadline;
-use super::inputs::{Inputs, is_wanted};
+use super::desired::{start, stop};
+use super::inputs::{Inputs, is_live, is_serving, is_wanted};
 use super::new_task::TaskFactory;
 use super::overlap::{self, Overlap};
-use super::places::{end, is_current, is_live, probation_left};
-use super::progress::{Progress, Stage, Step};
+use super::progress::{IN_FLIGHT, Progress, Stage, Step};
+use super::proof::is_watched;
+use super::reason::Reason;
 use super::restart::{RestartDecision, judge};
+use super::turns::parallelism;
+use super::version::{is_current, keeps_versions};
 use crate::access::Later;
 use crate::allocator::{self, AllocationError};
 use crate::room::Compromise;
 use crate::volumes::protection::for_rollback;
 use crate::{Moment, Pass, implied_job, rollback, validate};
 use shoal_model::command::{Object, StoreAction};
+use shoal_model::proof::Proof;
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::FailureAction;
 use shoal_model::survey::Score;
 use shoal_model::{Service, ServiceSpec, Task, TaskState};
+use shoal_store::holds_node;
 use std::time::Duration;
 
 /// The most blocked places that an update skips. If more are blocked, the spec is the likely cause,
@@ -35,9 +41,6 @@ const BLOCKED_SKIPPED_MAX: usize = 32;
 /// deployment may wait for some other service for weeks, and later crashes more likely have another
 /// cause.
 const WATCHED_AFTER_END: Duration = Duration::from_secs(300);
-
-/// Stages that count against the parallelism.
-const IN_FLIGHT: [Stage; 3] = [Stage::Moving, Stage::Overlapping, Stage::Displaced];
 
 /// Stages in which a successor waits for its turn.
 const QUEUED: [Stage; 3] = [Stage::Preparing, Stage::Prepared, Stage::Cramped];
@@ -55,17 +58,13 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
     }
     let mut tasks = inputs.state.tasks_by_service(service.id);
     let has_old = tasks.any(|task| is_wanted(task) && !is_current(inputs.state, service, task));
-    if !has_old && !status.is_some_and(|status| status.state.is_moving()) {
+    if !has_old && !status.is_some_and(|status| status.state.is_moving() || status.awaits_start) {
         return;
     }
     let progress = Progress::of(inputs.state, service, inputs.now);
-    let new = progress.steps.iter().filter_map(|step| step.new);
-    new.flat_map(|task| {
-        [probation_left(inputs.state, service, task, inputs.now), progress.window_left(task)]
-    })
-    .flatten()
-    .filter(|left| !left.is_zero())
-    .for_each(|left| pass.wake_after(left));
+    for task in progress.steps.iter().flat_map(|step| step.tasks.live()) {
+        progress.proofs.watch(task, pass);
+    }
     match status {
         // The update knows its own tasks, and so its failures, by their being made after its start.
         Some(status) if status.state.is_moving() && inputs.now.is_ahead(status.started_at) => {
@@ -76,27 +75,39 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
         Some(status)
             if status.awaits_start
                 && !status.held
+                && !progress.is_untried()
                 && deadline::spared(inputs, &progress).is_none() =>
         {
-            pass.actions.push(with_status(service, after_slow_start(status)));
+            pass.actions.push(with_status(service, after_wait(inputs, status)));
         }
+        // The update waits for one of its successors to get a node.
+        Some(status) if status.awaits_start && progress.is_untried() => {}
         Some(status) if status.state.is_paused() => {
-            let beside_old = progress.steps.iter().filter(|step| !step.old.is_empty());
-            let successors =
-                beside_old.filter(|step| !progress.is_standby(step)).filter_map(|step| step.new);
+            // Replacements that have begun are finished, and no other begins.
+            finish_overlaps(inputs, &progress, pass);
+            // The planner may need the successor for a task that has to leave its node.
+            let has_to_leave = |task: &Task| Reason::of(inputs, task).is_some();
+            let is_spare =
+                |step: &&Step<'_>| !step.old.is_empty() && !step.tasks.live().any(has_to_leave);
+            let successors = progress.steps.iter().filter(is_spare).filter_map(|step| step.new);
             let waiting = successors.filter(|task| task.desired == TaskState::Ready);
-            pass.actions.extend(waiting.map(|task| end(task, TaskState::Shutdown)));
+            pass.actions.extend(waiting.map(|task| stop(inputs, task)));
         }
         Some(_) | None => {
-            // These places were on unreachable nodes when the update ended. They get its
-            // parallelism and its checks.
+            // These slots were on unreachable nodes when the update ended. They get its parallelism
+            // and its checks.
             let is_due = |step: &Step<'_>| {
                 !step.old.is_empty()
                     && (step.new.is_none()
                         || !matches!(step.stage, Stage::Absent | Stage::Done | Stage::Failed))
+                    && !step.old.iter().all(|old| inputs.is_on_down_node(old))
             };
             if progress.steps.iter().any(is_due) {
-                pass.actions.push(with_status(service, UpdateStatus::updating(inputs.now.wall)));
+                let status = match status.filter(|status| status.state.is_rollback()) {
+                    Some(it) => UpdateStatus::rolling_back(inputs.now.wall, it.message.clone()),
+                    None => UpdateStatus::updating(inputs.now.wall),
+                };
+                pass.actions.push(with_status(service, status));
             }
         }
     }
@@ -106,7 +117,7 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     let config = inputs.service.rollout();
     let steps = progress.steps.iter();
     let failed =
-        steps.filter(|step| !step.failures.is_empty() || progress.late_crash(step).is_some());
+        steps.filter(|step| !step.failures.is_empty() || progress.repaired_crash(step).is_some());
     let failed = failed.count() as u64;
     let tolerated = progress.steps.len() as u64 * u64::from(config.max_failure_permille) / 1_000;
     if failed > tolerated && config.failure_action != FailureAction::Continue {
@@ -124,23 +135,21 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     if inputs.verdict.keeps_old_tasks() {
         return;
     }
-    if is_exhausted(progress) {
+    finish_overlaps(inputs, progress, pass);
+    if is_exhausted(progress) && !progress.is_untried() {
         finish(inputs, progress, status, pass);
         return;
     }
     match deadline::left(inputs, progress, status) {
-        Some(Duration::ZERO) => {
+        Some(Duration::ZERO) if pass.actions.is_empty() => {
             pass.actions.extend(miss_deadline(inputs, progress, status));
             return;
         }
         Some(left) => pass.wake_after(left),
         None => {}
     }
-    let at_once = match config.parallelism {
-        0 => usize::MAX,
-        n => usize::try_from(n).unwrap_or(usize::MAX),
-    };
-    let mut room = at_once.saturating_sub(progress.at(&IN_FLIGHT).count());
+    let at_once = parallelism(inputs);
+    let mut room = at_once.saturating_sub(progress.in_flight());
     if config.delay_ns > 0 {
         // The places of a batch are not ready at the same moment. The delay holds back only the
         // next batch.
@@ -160,21 +169,41 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     let mut ahead = batch.saturating_sub(queued);
     room = switch_over(inputs, progress, room, pass);
     for step in progress.at(&[Stage::Outdated]) {
+        let is_restored = |old: &&Task| step.tasks.is_restored(old);
+        let is_kept = keeps_versions(inputs.service) && step.old.iter().any(is_restored);
         let mut placed = progress.placed(step);
-        if placed.any(|task| is_live(task) && task.status.state == TaskState::Running) {
-            if take(&mut ahead) {
+        if placed.any(|task| is_live(task) && task.status.state == TaskState::Running) || is_kept {
+            // The queued slots wait for an empty one, so it must not wait for them.
+            let is_empty = step.tasks.gap(progress.proofs).is_some();
+            if !is_getting_room(inputs, step) && (take(&mut ahead) || is_empty) {
                 pass.actions.extend(successor(inputs, step));
             }
-        } else if let Some(standby) = progress.outdated_standby(step) {
-            // The stranded task stays until a standby of the new version is ready to take over.
-            pass.actions.push(end(standby, TaskState::Shutdown));
         } else if step.old.iter().all(|old| !old.status.refusals.is_empty()) || take(&mut room) {
-            stop_old(step, pass);
+            // The new task comes in the same entry, or the slot would get its old version again.
+            stop_old(inputs, step, pass);
+            pass.actions.extend(successor(inputs, step));
         }
     }
 }
 
-/// Lets at most `room` waiting successors take over. Returns the room that is left.
+/// Whether an old task has no node, and may get the room of a task that is stopping in its slot.
+fn is_getting_room(inputs: &Inputs<'_>, step: &Step<'_>) -> bool {
+    let is_stopping =
+        |task: &Task| holds_node(task) && !is_wanted(task) && !inputs.is_on_down_node(task);
+    step.old.iter().any(|old| !holds_node(old)) && step.tasks.all().any(is_stopping)
+}
+
+/// Stops the old tasks whose successors have passed beside them.
+fn finish_overlaps(inputs: &Inputs<'_>, progress: &Progress<'_>, pass: &mut Pass) {
+    let last_good = progress.last_good();
+    for step in progress.at(&[Stage::Overlapping]).filter(|_| !inputs.verdict.keeps_old_tasks()) {
+        if Some(step.place) != last_good {
+            stop_old(inputs, step, pass);
+        }
+    }
+}
+
+/// Gives at most `room` slots with a waiting successor their turn. Returns the room that is left.
 fn switch_over(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
@@ -182,35 +211,50 @@ fn switch_over(
     pass: &mut Pass,
 ) -> usize {
     let last_good = progress.last_good();
-    // A place that holds two tasks is about to free the room of one.
+    // A slot that holds two tasks is about to free the room of one.
     let is_doubled = |step| progress.starts_first(step) && progress.placed(step).count() > 1;
     let room_comes =
         progress.steps.iter().filter(|step| step.stage != Stage::Failed).any(is_doubled);
+    let is_empty = |step: &Step<'_>| {
+        (step.stage == Stage::Outdated || QUEUED.contains(&step.stage))
+            && step.tasks.gap(progress.proofs).is_some()
+    };
+    let empty = progress.steps.iter().filter(|step| is_empty(step)).count();
     let mut note = None;
-    for step in progress.at(&[Stage::Prepared, Stage::Cramped, Stage::Overlapping]) {
+    for step in progress.at(&[Stage::Prepared, Stage::Cramped]) {
         if step.stage == Stage::Prepared && progress.starts_first(step) {
             let Some(new) = step.new.filter(|_| room > 0) else { continue };
             let overlap = overlap::of(inputs, new);
             match overlap {
                 Overlap::Later => pass.wake_after(overlap::LOOK_PERIOD),
                 Overlap::Lacks(Compromise::StopsFirst) if Some(step.place) == last_good => continue,
-                Overlap::Lacks(Compromise::StopsFirst) => stop_old(step, pass),
+                Overlap::Lacks(Compromise::StopsFirst) => stop_old(inputs, step, pass),
                 Overlap::Fits | Overlap::Lacks(Compromise::StartsFirst | Compromise::Starts) => {
-                    let desired = TaskState::Running;
-                    pass.actions.push(StoreAction::SetDesired { task_id: new.id, desired });
+                    pass.actions.push(start(new));
                 }
             }
             room -= usize::from(overlap != Overlap::Later);
             note = note.or_else(|| overlap::note(inputs, new, overlap));
             continue;
         }
-        let waits = Some(step.place) == last_good || (step.stage == Stage::Cramped && room_comes);
-        if !waits && (step.stage == Stage::Overlapping || take(&mut room)) {
-            stop_old(step, pass);
+        // The slots that a drain or an earlier update has emptied count against the parallelism
+        // too.
+        let waits = Some(step.place) == last_good
+            || (step.stage == Stage::Cramped && room_comes)
+            || (room <= empty && !is_empty(step))
+            || is_held_up(inputs, step, pass);
+        if !waits && take(&mut room) {
+            stop_old(inputs, step, pass);
         }
     }
     pass.actions.extend(note);
     room
+}
+
+/// Whether the successor could not start after the end of an old task that serves, because it would
+/// have to wait for yet another task.
+fn is_held_up(inputs: &Inputs<'_>, step: &Step<'_>, pass: &mut Pass) -> bool {
+    step.old.iter().any(|old| is_serving(old)) && step.tasks.is_blocked(inputs, pass)
 }
 
 fn take(budget: &mut usize) -> bool {
@@ -219,8 +263,8 @@ fn take(budget: &mut usize) -> bool {
     has_some
 }
 
-fn stop_old(step: &Step<'_>, pass: &mut Pass) {
-    pass.actions.extend(step.old.iter().map(|task| end(task, TaskState::Shutdown)));
+fn stop_old(inputs: &Inputs<'_>, step: &Step<'_>, pass: &mut Pass) {
+    pass.actions.extend(step.old.iter().map(|task| stop(inputs, task)));
 }
 
 fn successor(inputs: &Inputs<'_>, step: &Step<'_>) -> Option<StoreAction> {
@@ -252,37 +296,44 @@ fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> 
 /// delay nor end it, so for such a task the end of its predecessor counts.
 fn since_takeover(step: &Step<'_>, new: &Task, now: Moment) -> Duration {
     if new.status.restarts == 0 && !new.status.has_flapped() {
-        return now.age(new.meta.updated_at);
+        return now.age(new.serving_since());
     }
     let replaced = step.tasks.tasks.iter().filter(|task| !is_wanted(task));
     replaced.map(|task| now.age(task.meta.updated_at)).fold(now.age(new.meta.created_at), Ord::min)
 }
 
-/// Fails an update whose deadline has passed, or pauses it for as long as a task with data is still
-/// starting.
+/// Fails an update whose deadline has passed. It only pauses for as long as no node can try it, or
+/// a task with data is still starting.
 fn miss_deadline(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
     status: &UpdateStatus,
 ) -> Vec<StoreAction> {
     let why = deadline::why_late(inputs, progress);
-    let Some(task) = deadline::spared(inputs, progress) else {
-        return fail(inputs, status, &why);
+    let why = match deadline::spared(inputs, progress) {
+        Some(task) => format!(
+            "{why}; `{}` may be recovering its data, so it is not stopped, and the update goes on once it is ready",
+            task.name()
+        ),
+        None if progress.is_untried() => {
+            format!("{why}; no node can run the service, and the update goes on once one can")
+        }
+        None => return fail(inputs, status, &why),
     };
-    let why = format!(
-        "{why}; `{}` may be recovering its data, so it is not stopped, and the update goes on once it is ready",
-        task.name()
-    );
     vec![paused(inputs.service, &UpdateStatus { awaits_start: true, ..status.clone() }, &why)]
 }
 
-/// Ends the pause for a slow start. The update keeps its starting time, so that a failure of that
-/// task counts.
-fn after_slow_start(status: &UpdateStatus) -> UpdateStatus {
+/// Ends the pause of [`miss_deadline`]. After a slow start the update keeps its starting time, so
+/// that a failure of that task counts. After a wait for nodes, its deadline begins again.
+fn after_wait(inputs: &Inputs<'_>, status: &UpdateStatus) -> UpdateStatus {
+    let has_begun = inputs.tasks().any(|task| {
+        task.spec_version >= inputs.service.spec_version && task.status.state >= TaskState::Starting
+    });
+    let started_at = if has_begun { status.started_at } else { inputs.now.wall };
     if status.state.is_rollback() {
-        UpdateStatus::rolling_back(status.started_at, "rollback resumed".to_owned())
+        UpdateStatus::rolling_back(started_at, "rollback resumed".to_owned())
     } else {
-        UpdateStatus::updating(status.started_at)
+        UpdateStatus::updating(started_at)
     }
 }
 
@@ -298,18 +349,23 @@ fn is_exhausted(progress: &Progress<'_>) -> bool {
     })
 }
 
-/// Ends the update once the monitor windows are over. They are measured by the managers' clock: a
-/// node's may differ.
+/// Ends the update once its tasks have served for their monitor windows.
 fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
     let now = inputs.now;
-    let done = progress.at(&[Stage::Done]).filter_map(|step| step.new);
-    let left = done
-        .filter(|task| task.status.restarts == 0 && !task.status.has_flapped())
-        .filter_map(|task| {
-            Duration::from_nanos(task.monitor_ns?).checked_sub(now.age(task.meta.updated_at))
-        });
-    if let Some(left) = left.max().filter(|left| !left.is_zero()) {
-        pass.wake_after(left);
+    // A rollback keeps the tasks that the update has not reached, which have no window.
+    let is_awaited = |task: &Task| {
+        let needed = if is_watched(task) { Proof::Window } else { Proof::MinHealthy };
+        is_live(task) && progress.proofs.of(task) < needed
+    };
+    // A new leader has yet to hear whether such a task is still there.
+    let unheard = progress.proofs.blind_time().saturating_sub(now.elapsed);
+    let mut new = progress.at(&[Stage::Done]).filter_map(|step| step.new);
+    if !unheard.is_zero() && new.any(|task| !is_watched(task)) {
+        return pass.wake_after(unheard);
+    }
+    // A crash that the update tolerates is a result too.
+    let mut done = progress.at(&[Stage::Done]).filter(|it| progress.repaired_crash(it).is_none());
+    if done.any(|step| step.new.is_some_and(is_awaited)) {
         return;
     }
     let keeps_old = |step: &&Step<'_>| step.stage != Stage::Absent && !step.old.is_empty();
@@ -333,7 +389,7 @@ fn why_failed(progress: &Progress<'_>) -> Option<String> {
     let mut failed = progress.steps.iter().filter_map(|step| {
         let task =
             step.failures.first().copied().or(step.new.filter(|_| step.stage == Stage::Failed));
-        task.map(|task| &task.status.err).or_else(|| Some(&progress.late_crash(step)?.reason))
+        task.map(|task| &task.status.err).or_else(|| Some(&progress.repaired_crash(step)?.reason))
     });
     let err = failed.next()?;
     let colon = if err.is_empty() { "" } else { ": " };

@@ -7,7 +7,7 @@ use shoal_model::control::request::UpdateNode;
 use shoal_model::session::HELD_LEASE;
 use shoal_model::spec::OnPartition;
 use shoal_model::{
-    Cluster, Node, NodeId, NodeRole, NodeState, Task, TaskState, Timestamp, Version, fence,
+    Availability, Cluster, Node, NodeId, NodeRole, NodeState, Task, Timestamp, Version, fence,
 };
 use shoal_store::consensus::Member;
 use shoal_store::{State, holds_node};
@@ -20,6 +20,7 @@ pub fn update(
     repeated: bool,
     is_current: &dyn Fn(Version) -> bool,
     members: &[Member],
+    now: Timestamp,
     ids: &dyn IdSource,
 ) -> Result<Vec<StoreAction>, Failure> {
     let UpdateNode { id, ref spec, .. } = *request;
@@ -44,8 +45,24 @@ pub fn update(
     }
     let mut node = Node::clone(stored);
     node.spec.clone_from(spec);
+    note_drain(stored, &mut node, now);
     let noted = note_role(ids, state, stored, spec.role);
     Ok(noted.into_iter().chain([StoreAction::Update(Object::Node(Box::new(node)))]).collect())
+}
+
+/// Starts the timeout of a drain when that begins or gets another timeout. A change of the node
+/// that names no timeout leaves a running drain as it is.
+fn note_drain(stored: &Node, node: &mut Node, now: Timestamp) {
+    let timeout = &mut node.spec.drain_timeout_ms;
+    if node.spec.availability != Availability::Drain {
+        (*timeout, node.drained_at) = (None, None);
+    } else if stored.drain().is_none()
+        || timeout.is_some_and(|it| Some(it) != stored.spec.drain_timeout_ms)
+    {
+        node.drained_at = Some(now);
+    } else {
+        *timeout = stored.spec.drain_timeout_ms;
+    }
 }
 
 /// Refuses a demoted node that asks for its own removal.
@@ -90,11 +107,10 @@ pub fn removal(state: &State, node: &Node, now: Timestamp, ids: &dyn IdSource) -
     let mut actions = Vec::new();
     for task in state.tasks_by_node(node.id).filter(|task| !task.status.state.is_terminal()) {
         if task.on_partition != OnPartition::Stop || !holds_node(task) {
-            actions.extend(orphan(task, now, REASON));
+            actions.push(orphan(task, now, REASON));
             continue;
         }
         let task = Task {
-            desired: task.desired.max(TaskState::Shutdown),
             status: orphaned_status(task, now, REASON),
             not_before: Some(now.plus(fence_of(state, node, now))),
             ..Task::clone(task)
@@ -166,7 +182,7 @@ pub fn orphan_tasks(
     reason: &str,
 ) -> Vec<StoreAction> {
     let live = state.tasks_by_node(node_id).filter(|task| !task.status.state.is_terminal());
-    live.flat_map(|task| orphan(task, now, reason)).collect()
+    live.map(|task| orphan(task, now, reason)).collect()
 }
 
 /// The node whose loss is to be planned.

@@ -42,8 +42,5 @@ pub fn requests(state: &State, ids: &[ServiceId], now: Timestamp) -> Vec<StoreAc
 
 /// Whether an update or a canary is replacing the service's tasks.
 pub fn is_updating(service: &Service) -> bool {
-    service
-        .update_status
-        .as_ref()
-        .is_some_and(|status| status.state.is_moving() || status.state.is_paused())
+    service.unfinished_update().is_some()
 }

@@ -1,6 +1,6 @@
 //! Ending a one-off task.
 
-use crate::{Failure, one_off};
+use crate::Failure;
 use shoal_model::TaskId;
 use shoal_model::access::Access;
 use shoal_model::command::StoreAction;
@@ -14,6 +14,6 @@ pub fn one_off_removal(
 ) -> Result<Vec<StoreAction>, Failure> {
     match state.task(id).filter(|task| access.sees(task.stack())) {
         Some(task) if task.one_off.is_none() => Err(Failure::not_found("one-off task", id)),
-        task => Ok(Vec::from_iter(task.and_then(|task| one_off::end(task)))),
+        task => Ok(Vec::from_iter(task.and_then(|task| crate::orchestrator::remove(task)))),
     }
 }

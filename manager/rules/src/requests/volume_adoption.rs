@@ -229,7 +229,7 @@ pub fn declaration(state: &State, id: NodeId, now: Timestamp) -> Result<Vec<Stor
     let fenced = state
         .tasks_by_node(id)
         .filter(|task| holds_node(task) && task.on_partition == OnPartition::Stop)
-        .flat_map(|task| orphan(task, now, "its node was declared off"));
+        .map(|task| orphan(task, now, "its node was declared off"));
     // Tasks that don't fit into the entry wait for their fence.
     Ok(report.into_iter().chain(fenced).take(ACTIONS_PER_COMMAND_MAX).collect())
 }

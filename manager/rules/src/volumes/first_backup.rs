@@ -76,7 +76,7 @@ pub fn settled_at(state: &State, volume: &Volume, listening: Listening) -> Optio
     let of_task = |task: &Task| {
         let has_shown = listening == Listening::Yes || task.spec.has_health_check();
         // The record of a serving task last changed when it began to serve.
-        let at = task.meta.updated_at.plus(if has_shown { WAIT_MIN } else { BLIND_WAIT });
+        let at = task.serving_since().plus(if has_shown { WAIT_MIN } else { BLIND_WAIT });
         in_rotation(state, task).then_some(at)
     };
     let times = writers.map(of_task).collect::<Option<Vec<_>>>()?;

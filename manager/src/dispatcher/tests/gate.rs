@@ -12,10 +12,9 @@ use shoal_model::network::{
 use shoal_model::node::{NodeDescription, NodeState};
 use shoal_model::session::{AssignmentChange, ManagerMessage, NodeMessage, NodeVolumes};
 use shoal_model::spec::{EndpointMode, OnPartition};
-use shoal_model::task::VolumeAttachment;
 use shoal_model::{
     Meta, NetworkId, NodeId, NodeStatus, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSpec,
-    TaskState, TaskStatus, Version, Volume, VolumeId, testing,
+    TaskState, TaskStatus, Version, testing,
 };
 use shoal_rules::task::is_lost;
 use shoal_store::consensus::{Consensus, Leadership};
@@ -475,37 +474,28 @@ async fn what_was_replaced_on_a_lost_node_never_hears_that_it_is_to_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_does_not_hold_a_task_that_has_lost_its_slot_or_its_data() {
+async fn a_new_leader_does_not_hold_a_task_that_was_replaced() {
     let setup = Setup::new(EndpointMode::Vip).await;
-    let volume = |bits, node_id| Volume::new(VolumeId::from_bits(bits), "data".to_owned(), node_id);
-    let [at_home, failed_over] = [volume(1, NODE), volume(2, OTHER)];
-    let create = |it: &Volume| StoreAction::Create(Object::Volume(Box::new(it.clone())));
-    setup.fixture.propose(vec![create(&at_home), create(&failed_over)]).await;
     // The stored task stands for the replacement of the one that the gate is asked about.
-    let is_held = |on_partition, volume: &Volume| {
+    let is_held = |on_partition, skips_draining| {
         let state = setup.fixture.store.view();
-        let name = volume.name.clone();
         let old = Task {
             id: TaskId::from_bits(69),
             desired: TaskState::Shutdown,
             status: testing::status(TaskState::Running),
             on_partition,
-            volumes: vec![VolumeAttachment {
-                volume_id: volume.id,
-                name,
-                must_exist: true,
-                epoch: None,
-            }],
+            skips_draining,
             ..Task::clone(state.task(TASK).unwrap())
         };
         Gate::new(Instant::now()).holds(&state, &old, Instant::now())
     };
-    assert!(is_held(OnPartition::Keep, &at_home));
-    assert!(!is_held(OnPartition::Stop, &at_home));
-    setup.fixture.propose(vec![report(TaskState::Failed, false)]).await;
+    // Below feature level 11 the gate has to infer that from the task's neighbours.
+    assert!(is_held(OnPartition::Keep, false));
+    assert!(!is_held(OnPartition::Stop, false));
+    setup.fixture.propose(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::V0_4)]).await;
     for on_partition in [OnPartition::Keep, OnPartition::Stop] {
-        assert!(is_held(on_partition, &at_home), "{on_partition:?}");
-        assert!(!is_held(on_partition, &failed_over), "{on_partition:?}");
+        assert!(is_held(on_partition, false), "{on_partition:?}");
+        assert!(!is_held(on_partition, true), "{on_partition:?}");
     }
 }
 

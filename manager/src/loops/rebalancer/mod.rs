@@ -2,8 +2,8 @@
 //! rule of `--near` or `--apart`.
 //!
 //! The whole cluster has one move at a time, which its service records, so that any leader finishes
-//! it. A task is never stopped before its successor has proved itself. Without a service that asks
-//! for any of this, nothing is looked at.
+//! it. The orchestrator replaces the task. Without a service that asks for any of this, nothing is
+//! looked at.
 
 mod moves;
 mod search;
@@ -31,8 +31,6 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(10);
 pub(super) struct Rebalancer {
     /// Whether the store has changed since the last sweep began.
     is_stale: bool,
-    /// When this leader first planned, by the loop's own clock.
-    led_since: Option<Duration>,
     /// When the last sweep began, by the loop's own clock.
     swept_at: Option<Duration>,
     /// When a wait of the last sweep ends.
@@ -87,12 +85,10 @@ impl Rebalancer {
         ids: &dyn IdSource,
         pass: &mut Pass,
     ) {
-        let led_for = now.elapsed.saturating_sub(*self.led_since.get_or_insert(now.elapsed));
         if let Some(service) = state.services_moving().find(|service| self.concerns(state, service))
         {
             self.sweep = None;
-            let led_for = self.focus.is_none().then_some(led_for);
-            return moves::advance(state, service, now, led_for, pass);
+            return moves::advance(state, service, now, pass);
         }
         if state.services_levelled().next().is_none() {
             (self.sweep, self.alarm) = (None, None);

@@ -1,10 +1,10 @@
-//! The steps of one move: start the new task, wait until it has proved itself, stop the old one.
+//! One move: asks the orchestrator for it, and records how it has ended.
 
 use super::search::movable;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::placement::{FailedMove, Move, Rebalance};
-use shoal_model::{NodeState, Service, Task, TaskState, Timestamp};
-use shoal_rules::orchestrator::{is_current, probation_left, task_for_slot};
+use shoal_model::{Service, Task, TaskState, Timestamp};
+use shoal_rules::orchestrator::{ended_badly, is_current, task_for_slot};
 use shoal_rules::requests::rebalance::is_updating;
 use shoal_rules::task::is_on_down_node;
 use shoal_rules::{IdSource, Moment, Pass};
@@ -15,9 +15,6 @@ use std::time::Duration;
 /// A new task that comes no closer to serving for this long is given up, unless `--update-deadline`
 /// is longer.
 const STALL_MAX: Duration = Duration::from_secs(600);
-
-/// The time for the verdict about a silent node to reach the store.
-const VERDICT_DELAY: Duration = Duration::from_secs(1);
 
 /// The service with another status. It comes first in its entry, so that a stale decision is
 /// refused as a whole.
@@ -42,7 +39,11 @@ pub(super) fn begin(
     };
     // A watched task is not repaired by its node, and takes connections only once its program
     // listens.
-    let new = Task { monitor_ns: Some(service.window_ns()), ..new };
+    let new = Task {
+        monitor_ns: Some(service.window_ns()),
+        proof_times: Some(service.proof_times()),
+        ..new
+    };
     let current = Some(Move { old: old.id, new: new.id, to: relief.to });
     vec![
         recorded(service, Rebalance { current, failure: None, ..service.rebalance.clone() }),
@@ -50,44 +51,35 @@ pub(super) fn begin(
     ]
 }
 
-/// Takes the next step of the service's move. `led_for` is the time for which this leader has led.
-/// It is `None` in a forecast, where no node dies unseen.
-pub(super) fn advance(
-    state: &State,
-    service: &Service,
-    now: Moment,
-    led_for: Option<Duration>,
-    pass: &mut Pass,
-) {
+/// Ends the service's move once the old task has stopped, or the new one has failed. Without the
+/// move, the orchestrator keeps the old task and stops the new one.
+pub(super) fn advance(state: &State, service: &Service, now: Moment, pass: &mut Pass) {
     let Some(current) = service.rebalance.current else { return };
-    let old = state.task(current.old);
-    let new = state.task(current.new);
-    let new = new.filter(|task| task.desired == TaskState::Running);
-    let stop = |task_id| StoreAction::SetDesired { task_id, desired: TaskState::Shutdown };
+    let (old, new) = (state.task(current.old), state.task(current.new));
     let ended = |moved| {
         let moved = service.rebalance.moved.saturating_add(moved);
         recorded(service, Rebalance { current: None, moved, ..service.rebalance.clone() })
     };
     if state.move_on_trial(service).is_none() {
-        // The old task was stopped, by this move or by anything else. The orchestrator is in charge
-        // of the slot again.
+        // The old task was stopped, by this move or by anything else.
         if !old.is_some_and(|task| holds_node(task) && !is_on_down_node(state, task)) {
-            pass.actions.push(ended(new.is_some().into()));
+            let has_moved = new.is_some_and(|task| task.desired <= TaskState::Running);
+            pass.actions.push(ended(has_moved.into()));
         }
         return;
     }
     let Some(new) = new.filter(|task| !is_updating(service) && is_current(state, service, task))
     else {
-        return pass.actions.extend([ended(0), stop(current.new)]);
+        return pass.actions.push(ended(0));
     };
-    match proof_left(state, service, new, now, led_for) {
-        Ok(Duration::ZERO) => pass.actions.push(stop(current.old)),
+    match time_left(state, service, new, now) {
+        Ok(_) if new.desired > TaskState::Running => pass.actions.push(ended(0)),
         Ok(left) => pass.wake_after(left),
         Err(why) => {
             let task = new.name();
             let node = state.node_name(current.to);
             let reason = format!("the move of `{task}` to node `{node}` was given up: {why}");
-            pass.actions.extend([failed(service, reason, now.wall), stop(new.id)]);
+            pass.actions.push(failed(service, reason, now.wall));
         }
     }
 }
@@ -107,38 +99,29 @@ fn after_colon(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!(": {text}") }
 }
 
-/// The time after which the new task has proved itself, or must be looked at again.
-fn proof_left(
+/// For how much longer the new task may make no progress.
+fn time_left(
     state: &State,
     service: &Service,
     new: &Task,
     now: Moment,
-    led_for: Option<Duration>,
 ) -> Result<Duration, MoveError> {
     let status = &new.status;
-    if status.state.is_terminal() || !status.refusals.is_empty() || !status.has_had_no_fault() {
+    if ended_badly(new)
+        || status.state == TaskState::Complete
+        || !status.refusals.is_empty()
+        || !status.has_had_no_fault()
+    {
         return Err(MoveError::Failed { task_error: status.err.clone() });
     }
-    let node = new.node_id.and_then(|id| state.node(id));
-    if holds_node(new) && !node.is_some_and(|node| Relation::counts(node)) {
+    let node = new.node_id.map(|id| state.node(id));
+    if node.is_some_and(|node| !node.is_some_and(|node| Relation::counts(node))) {
         return Err(MoveError::NodeLost);
     }
-    // The last report of a silent node proves nothing, so the old task stays until the node answers
-    // again.
-    let is_node_ready = node.is_some_and(|node| node.status.state == NodeState::Ready);
-    let probation = probation_left(state, service, new, now).map(|left| {
-        let Some(led_for) = led_for else { return left };
-        // A node that has died still counts as ready for this long. Only after this time is it
-        // certain that the node was alive at the end of the probation.
-        let blindness = (state.heartbeats().down_limit + VERDICT_DELAY).min(STALL_MAX);
-        let passed = now.age(new.meta.updated_at).saturating_sub(service.rollout().probation());
-        left.saturating_add(blindness.saturating_sub(passed.min(led_for)))
-    });
-    if let Some(left) = probation.filter(|left| is_node_ready || !left.is_zero()) {
-        return Ok(left);
-    }
     let limit = STALL_MAX.max(Duration::from_millis(service.spec.update_deadline_ms.unwrap_or(0)));
-    let left = limit.saturating_sub(now.age(new.advanced_at.unwrap_or(new.meta.created_at)));
+    let window = Duration::from_nanos(if status.ready { service.window_ns() } else { 0 });
+    let left =
+        (limit + window).saturating_sub(now.age(new.advanced_at.unwrap_or(new.meta.created_at)));
     if left.is_zero() {
         Err(MoveError::Stalled { limit, task_error: status.err.clone() })
     } else {

@@ -112,11 +112,24 @@ fn lost_and_added_tasks_get_the_version_of_their_side() {
         ("fail web.3; wait 2", (4, 1)),
         ("scale web 8", (8, 2)),
         ("kill b; wait 5", (8, 2)),
-        ("heal b; drain a; drain c; wait 5", (8, 2)),
+        ("heal b; drain a; drain c; wait 45", (8, 2)),
         ("scale web 2", (2, 1)),
     ] {
         play(&mut world, lines);
         assert_eq!(counts(&world), expected, "{lines}: {}", world.show());
+    }
+}
+
+#[test]
+fn a_slot_never_gets_the_version_of_an_aborted_canary() {
+    for after_abort in ["wait 0", "wait 30"] {
+        let mut world = shop(FOUR);
+        start(&mut world, "new", 75);
+        play(&mut world, "wait 10");
+        abort(&mut world);
+        play(&mut world, &format!("{after_abort}; release web run=unready; wait 1"));
+        play(&mut world, "kill a; kill b; wait 20");
+        assert_eq!(counts(&world), (4, 0), "{}", world.show());
     }
 }
 

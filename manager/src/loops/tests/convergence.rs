@@ -1,10 +1,17 @@
 //! Whatever happened: once it stops, every service has what it declares, and nothing else runs.
 
+use super::scripts::step;
 use super::world::{Host, World};
 use proptest::prelude::*;
+use proptest::sample::select;
+use shoal_model::control::Steering;
+use shoal_model::control::request::SteerService;
 use shoal_model::network::NetworkAttachment;
 use shoal_model::spec::{Mount, MountKind, OnPartition, UpdateOrder};
 use shoal_model::{Availability, Labels, NodeId, ServiceMode, ServiceSpec, TaskState};
+use shoal_rules::orchestrator::is_current;
+use shoal_rules::requests::steer::steer;
+use shoal_rules::service::update;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -21,7 +28,14 @@ enum Event {
     Stick(usize),
     Unstick(usize),
     Scale(usize, u64),
+    /// An update whose old version is not kept, and so can't be made again.
     Update(usize),
+    /// An update to a program with this argument.
+    Release(usize, &'static str),
+    Pause(usize),
+    RollBack(usize),
+    Rebalance,
+    ShutDown(usize),
     Sicken(usize, bool),
     Cure(usize),
     Wait(u64),
@@ -38,9 +52,15 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         node.clone().prop_map(Event::Drain),
         node.clone().prop_map(Event::Activate),
         node.clone().prop_map(Event::Stick),
-        node.prop_map(Event::Unstick),
+        node.clone().prop_map(Event::Unstick),
+        node.prop_map(Event::ShutDown),
         (service.clone(), 0..7u64).prop_map(|(s, n)| Event::Scale(s, n)),
         service.clone().prop_map(Event::Update),
+        (service.clone(), select(&["good", "crash", "unready"]))
+            .prop_map(|(s, program)| Event::Release(s, program)),
+        service.clone().prop_map(Event::Pause),
+        service.clone().prop_map(Event::RollBack),
+        Just(Event::Rebalance),
         (service.clone(), any::<bool>()).prop_map(|(s, failed)| Event::Sicken(s, failed)),
         service.prop_map(Event::Cure),
         (1..8_000u64).prop_map(Event::Wait),
@@ -82,7 +102,11 @@ fn happen(world: &mut World, event: &Event) {
         Event::Kill(n) if world.hosts[&id(n)] == Host::Up => world.power(id(n), Host::Dead(since)),
         Event::Cut(n) if world.hosts[&id(n)] == Host::Up => world.power(id(n), Host::Cut(since)),
         Event::Kill(_) | Event::Cut(_) => {}
-        Event::Heal(n) => world.power(id(n), Host::Up),
+        Event::Heal(n) => {
+            step(world, &format!("boot {}", name(n)));
+            world.power(id(n), Host::Up);
+        }
+        Event::ShutDown(n) => step(world, &format!("shutdown {}", name(n))),
         Event::Drain(n) => world.set_availability(&name(n), Availability::Drain),
         Event::Activate(n) => world.set_availability(&name(n), Availability::Active),
         Event::Stick(n) => drop(world.stuck.insert(id(n))),
@@ -94,6 +118,26 @@ fn happen(world: &mut World, event: &Event) {
             service.spec_version += 1;
             service.update_status = None;
         }),
+        Event::Release(s, program) => world.release(NAMES[s], |spec| {
+            spec.task.force_update += 1;
+            spec.task.container.args = vec![program.to_owned()];
+        }),
+        Event::Pause(s) => {
+            let request =
+                SteerService { id: world.service(NAMES[s]).id, steering: Steering::Pause };
+            let pause = steer(&world.state, &request, false, world.wall());
+            pause.into_iter().for_each(|actions| world.apply(actions));
+        }
+        Event::RollBack(s) => {
+            let stored = world.service(NAMES[s]);
+            let back = |spec| update(&world.state, &stored, spec, true, world.wall()).ok();
+            let rollback = stored.previous_spec.as_deref().cloned().and_then(back);
+            rollback.into_iter().for_each(|actions| world.apply(actions));
+        }
+        Event::Rebalance => {
+            let now = world.wall();
+            world.change_service("web", |service| service.rebalance.requested_at = Some(now));
+        }
         Event::Sicken(s, failed) => {
             let state = if failed { TaskState::Failed } else { TaskState::Rejected };
             world.sick.insert(world.service(NAMES[s]).id, state);
@@ -115,6 +159,9 @@ fn heal(world: &mut World) {
     // A paused update waits for its user, who comes now.
     for name in NAMES {
         world.change_service(name, |service| service.update_status = None);
+        if world.service(name).spec.task.container.args.iter().any(|program| program != "good") {
+            step(world, &format!("release {name} run=good"));
+        }
     }
     world.wait(Duration::from_secs(200));
 }
@@ -166,7 +213,7 @@ proptest! {
                 .collect();
             for task in &running {
                 prop_assert_eq!(task.status.state, TaskState::Running, "{}", world.show());
-                prop_assert_eq!(task.spec_version, service.spec_version, "{}", world.show());
+                prop_assert!(is_current(&world.state, &service, task), "{}", world.show());
                 prop_assert_eq!(task.endpoints.len(), usize::from(networked));
             }
             let places: BTreeSet<_> = running

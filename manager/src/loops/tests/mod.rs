@@ -21,6 +21,7 @@ mod oversized;
 mod placement;
 mod previews;
 mod project_copies;
+mod replacements;
 mod room;
 mod route_defaults;
 mod running;

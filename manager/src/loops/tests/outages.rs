@@ -213,7 +213,7 @@ fn a_paused_update_leaves_the_standby_of_a_stranded_task_alone() {
          well db
          cut b
          wait 5
-         = db.1@a db.2@-/2 db.2@b
+         = db.1@a db.2@- db.2@b
          heal b
          = db.1@a db.2@b",
     );

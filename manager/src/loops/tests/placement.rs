@@ -12,6 +12,7 @@ use shoal_model::control::request::{
     UpdateService,
 };
 use shoal_model::control::{NodeLoss, Request, Rescue, Response, ServicePlan};
+use shoal_model::level::{FEATURE_LEVEL, V0_3};
 use shoal_model::placement::{Affinity, AffinityKind, Rebalance};
 use shoal_model::rpc::{Method, RpcError};
 use shoal_model::session::ManagerPeer;
@@ -201,7 +202,7 @@ fn one_task_moves_at_a_time_and_any_leader_finishes_the_move() {
          on web a:4 b:1
          explain web `web.4` is being moved to node `b`
          leader
-         wait 8
+         wait 4
          on web a:4 b:1
          wait 3
          on web a:3 b:2
@@ -257,8 +258,8 @@ fn a_move_gives_way_to_a_lost_node_an_update_and_a_smaller_scale() {
     for (script, end) in [
         ("kill b\nwait 5\nexplain web the node is lost", "a:2"),
         ("kill a\nwait 5", "b:2"),
-        ("drain b\nwait 5", "a:2"),
-        ("drain a\nwait 5", "b:2"),
+        ("drain b\nwait 10", "a:2"),
+        ("drain a\nwait 30", "b:2"),
         ("scale web 1\nwait 30", "a:1"),
         ("update web\nwait 90\nstate web completed", "a:1 b:1"),
     ] {
@@ -268,11 +269,12 @@ fn a_move_gives_way_to_a_lost_node_an_update_and_a_smaller_scale() {
 }
 
 #[test]
-fn the_old_task_stays_while_the_new_node_is_silent_or_the_leader_is_new() {
-    let mut world = world_after("node a\nservice web 2 monitor=20\nnode b\nrebalance web\nwait 12");
+fn without_proofs_the_old_task_stays_while_the_new_node_is_silent_or_the_leader_is_new() {
+    let mut world = World::at_level(V0_3);
+    play(&mut world, "node a\nservice web 2 monitor=20\nnode b\nrebalance web\nwait 12");
     world.set_node_state(world.node("b"), NodeState::Unknown);
     play(&mut world, "wait 25\non web a:2 b:1");
-    play(&mut world, "leader\nheal b\nwait 3\non web a:2 b:1\nwait 2\non web a:1 b:1");
+    play(&mut world, "leader\nheal b\nwait 23\non web a:2 b:1\nwait 2\non web a:1 b:1");
 }
 
 #[test]
@@ -433,11 +435,14 @@ fn a_refusal_by_a_label_says_that_nodes_lack_it() {
 }
 
 #[test]
-fn the_old_task_stays_if_the_new_node_dies_unseen_during_the_probation() {
-    let mut world = world_after("node a\nservice web 2\nnode b\nrebalance web\nwait 11");
-    let before = world.service("web").rebalance.current.unwrap().old;
-    play(&mut world, "kill b\nwait 10\nexplain web the node is lost\non web a:2");
-    assert!(containers(&world).contains(&before));
+fn the_old_task_stays_if_the_new_node_dies_unseen_during_the_monitor_window() {
+    for level in [V0_3, FEATURE_LEVEL] {
+        let mut world = World::at_level(level);
+        play(&mut world, "node a\nservice web 2 monitor=2\nnode b\nrebalance web\nwait 11");
+        let before = world.service("web").rebalance.current.unwrap().old;
+        play(&mut world, "kill b\nwait 10\nexplain web the node is lost\non web a:2");
+        assert!(containers(&world).contains(&before));
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ use shoal_model::spec::{
 use shoal_model::volume::VolumePolicy;
 use shoal_model::zone::Zone;
 use shoal_model::{Availability, NodeState, ServiceMode, ServiceSpec, TaskState, Timestamp};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -20,10 +21,11 @@ use std::time::Duration;
 /// `node NAME [key=value]`, `remove NODE`, `off NODE` (it is declared off),
 /// `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|shutdown|boot|forget|full|roomy NODE`,
 /// `label NODE KEY VALUE`, `service NAME REPLICAS|global [options]`, `scale NAME N`,
-/// `update NAME [options]`, `delete NAME`, `sick NAME STATE`, `well NAME`,
-/// `fail|reject|complete NAME.SLOT`, `wait SECONDS`, `fence SECONDS`, `down-limit SECONDS`,
-/// `history TASKS`, `leader` (loops start over), `mesh NODE` (it has a WireGuard key),
-/// `network NAME SUBNET`,
+/// `drain NODE SECONDS`, `release NAME [options]` (by the rules of a request), `warm NAME.SLOT`,
+/// `versions NAME.SLOT NUMBERS`, `update NAME [options]`, `delete NAME`, `sick NAME STATE`,
+/// `well NAME`, `fail|reject|complete NAME.SLOT`, `wait SECONDS`, `fence SECONDS`,
+/// `down-limit SECONDS`, `history TASKS`, `leader` (loops start over),
+/// `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
 /// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node
 /// has applied), `leases NETWORK LEASES`, `addresses NETWORK N`, `= TASKS`,
 /// `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update),
@@ -44,7 +46,9 @@ pub(super) fn step(world: &mut World, line: &str) {
             let labels: Vec<_> = labels.iter().filter_map(|l| l.split_once('=')).collect();
             world.add_node(name, &labels);
         }
-        ["drain", name] => world.set_availability(name, Availability::Drain),
+        ["drain", name, seconds @ ..] => {
+            world.drain(name, seconds.first().map(|it| it.parse::<u64>().unwrap() * 1_000));
+        }
         ["active", name] => world.set_availability(name, Availability::Active),
         ["pause", name] => world.set_availability(name, Availability::Pause),
         ["kill", name] => world.power(world.node(name), Host::Dead(since)),
@@ -76,6 +80,17 @@ pub(super) fn step(world: &mut World, line: &str) {
             service.spec_version += 1;
             service.update_status = None;
         }),
+        ["release", name, options @ ..] => world.release(name, |spec| set(spec, options)),
+        ["warm", task] => world.warm.extend(world.live(task).first().map(|task| task.id)),
+        ["versions", task, versions @ ..] => {
+            let found = world.live(task).into_iter().map(|task| task.spec_version.to_string());
+            assert_eq!(
+                Vec::from_iter(BTreeSet::from_iter(found)),
+                versions,
+                "{line}: {}",
+                world.show()
+            );
+        }
         ["delete", name] => world.remove_service(name),
         ["sick", name, state] => {
             let state = if *state == "failed" { TaskState::Failed } else { TaskState::Rejected };
@@ -397,24 +412,6 @@ fn a_fenced_task_is_replaced_after_sixteen_seconds() {
 }
 
 #[test]
-fn a_drained_node_loses_its_tasks_when_they_have_stopped() {
-    check(
-        "node a
-         node b
-         service web 2
-         stuck b
-         drain b
-         = web.1@a
-         unstuck b
-         = web.1@a web.2@a
-         active b
-         = web.1@a web.2@a
-         scale web 3
-         = web.1@a web.2@a web.3@b",
-    );
-}
-
-#[test]
 fn a_task_leaves_a_node_whose_label_no_longer_fits() {
     check(
         "node a zone=east
@@ -622,7 +619,7 @@ fn an_update_starts_first_when_told_to() {
          = web.1@a
          stuck a
          update web
-         = web.1@b/2
+         = web.1@a/2
          containers 2
          unstuck a
          containers 1
@@ -677,10 +674,10 @@ fn an_update_does_not_wait_for_nodes_that_are_down() {
          kill a
          wait 5
          update all
-         = all.0@b/2 all.0@c/2 db.1@- db.1@a db.2@b db.3@c
+         = all.0@a all.0@b/2 all.0@c/2 db.1@- db.1@a db.2@b db.3@c
          state all completed
          update db
-         = all.0@b/2 all.0@c/2 db.1@-/2 db.1@a db.2@b/2 db.3@c/2
+         = all.0@a all.0@b/2 all.0@c/2 db.1@-/2 db.1@a db.2@b/2 db.3@c/2
          state db completed
          heal a
          = all.0@a/2 all.0@b/2 all.0@c/2 db.1@a/2 db.2@b/2 db.3@c/2",

@@ -75,7 +75,7 @@ fn a_version_that_crashes_after_a_second_costs_one_replica() {
 }
 
 #[test]
-fn start_first_keeps_the_old_task_during_the_probation() {
+fn start_first_keeps_the_old_task_for_the_minimum_healthy_time() {
     check(
         "node a
          service web 2 start-first monitor=0

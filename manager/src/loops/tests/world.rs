@@ -6,18 +6,21 @@ use crate::judgements::Judgements;
 use crate::loops::allocator::AllocatorLoop;
 use crate::loops::conditions::ConditionLoop;
 use crate::loops::deployer::Deployer;
-use crate::loops::enforcer::Enforcer;
 use crate::loops::orchestrator::Orchestrator;
 use crate::loops::previews::PreviewLoop;
 use crate::loops::reaper::Reaper;
 use crate::loops::scheduler::SchedulerLoop;
 use crate::loops::volumes::VolumeLoop;
 use crate::runner::Reconciler;
+use shoal_model::codec;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::condition::ConditionKind;
+use shoal_model::control::request::UpdateNode;
 use shoal_model::network::{
     Attachment, IpamConfig, NetworkAttachment, NetworkSpec, WireGuardBackend, WireGuardDescription,
 };
+use shoal_model::proof::Proof;
+use shoal_model::service::UpdateStatus;
 use shoal_model::spec::OnPartition;
 use shoal_model::time::ClockWatch;
 use shoal_model::{
@@ -71,7 +74,6 @@ pub(super) struct World {
     pub(super) ids: Ids,
     orchestrator: Orchestrator,
     scheduler: SchedulerLoop,
-    enforcer: Enforcer,
     reaper: Reaper,
     deployer: Deployer,
     previews: PreviewLoop,
@@ -88,6 +90,8 @@ pub(super) struct World {
     leases: BTreeMap<NodeId, Duration>,
     /// Containers that really run, with their hosts.
     pub(super) containers: BTreeMap<TaskId, NodeId>,
+    /// Since when each container that is ready has been so.
+    serving_since: BTreeMap<TaskId, Duration>,
     /// The tasks that their hosts take for fenced.
     pub(super) fenced: BTreeSet<TaskId>,
     /// Services whose tasks end like this as soon as they start.
@@ -102,6 +106,10 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new() -> Self {
+        Self::at_level(shoal_model::level::FEATURE_LEVEL)
+    }
+
+    pub(super) fn at_level(feature_level: u32) -> Self {
         let cluster = testing::cluster(ClusterSpec::default());
         let confirmed = Arc::new(AtomicU64::new(u64::MAX));
         let mut world = Self {
@@ -115,7 +123,6 @@ impl World {
             ids: Ids::default(),
             orchestrator: Orchestrator::default(),
             scheduler: SchedulerLoop::default(),
-            enforcer: Enforcer::default(),
             reaper: Reaper::default(),
             deployer: Deployer::default(),
             previews: PreviewLoop::default(),
@@ -127,13 +134,14 @@ impl World {
             hosts: BTreeMap::new(),
             leases: BTreeMap::new(),
             containers: BTreeMap::new(),
+            serving_since: BTreeMap::new(),
             sick: BTreeMap::new(),
             starting: BTreeSet::new(),
             warm: BTreeSet::new(),
             stuck: BTreeSet::new(),
         };
         world.apply(vec![StoreAction::Create(Object::Cluster(Box::new(cluster)))]);
-        world.apply(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::FEATURE_LEVEL)]);
+        world.apply(vec![StoreAction::RaiseFeatureLevel(feature_level)]);
         world
     }
 
@@ -143,7 +151,12 @@ impl World {
 
     /// Applies one entry, notifies every loop, and checks the invariants.
     pub(super) fn apply(&mut self, actions: Vec<StoreAction>) {
-        let command = Command { time: self.wall(), author: None, actions };
+        let mut command = Command { time: self.wall(), author: None, actions };
+        let agreed = self.state.feature_level();
+        if self.state.cluster().is_some() && agreed < shoal_model::level::FEATURE_LEVEL {
+            // As in Raft's log, the entry loses the fields of higher levels.
+            command = codec::decode(&codec::encode_at(agreed, &command).unwrap()).unwrap();
+        }
         let index = self.state.version().0 + 1;
         let (outcome, changes) = self.state.apply(index, &command);
         assert!(
@@ -154,7 +167,6 @@ impl World {
         for change in &changes {
             self.orchestrator.note(change, &self.state);
             self.scheduler.note(change, &self.state);
-            self.enforcer.note(change, &self.state);
             self.reaper.note(change, &self.state);
             self.deployer.note(change, &self.state);
             self.allocator.note(change, &self.state);
@@ -184,7 +196,6 @@ impl World {
         self.allocator.reset(&self.state);
         self.orchestrator.reset(&self.state);
         self.scheduler.reset(&self.state);
-        self.enforcer.reset(&self.state);
         self.reaper.reset(&self.state);
         self.deployer.reset(&self.state);
         self.volumes.reset(&self.state);
@@ -216,8 +227,6 @@ impl World {
             self.propose(plan.actions);
             let plan = self.allocator.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
-            let plan = self.enforcer.plan(&self.state, moment, &self.ids);
-            self.propose(plan.actions);
             let plan = self.reaper.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
             let plan = self.volumes.plan(&self.state, moment, &self.ids);
@@ -245,6 +254,7 @@ impl World {
     /// The actions and reports of the reachable hosts.
     fn agents(&mut self) -> Vec<StoreAction> {
         let mut reports = Vec::new();
+        self.watch_containers();
         for task in self.state.tasks().filter(|task| holds_node(task)) {
             let Some(node_id) = task.node_id else {
                 continue;
@@ -270,7 +280,12 @@ impl World {
                     }
                 }
                 (false, TaskState::Running) if !runs || self.crashes(task) => TaskState::Failed,
-                (false, TaskState::Running) if task.status.ready == self.is_ready(task) => continue,
+                (false, TaskState::Running)
+                    if task.status.ready == self.is_ready(task)
+                        && task.status.proof == self.proof(task) =>
+                {
+                    continue;
+                }
                 (false, _) => {
                     self.sick.get(&task.service_id).copied().unwrap_or(TaskState::Running)
                 }
@@ -289,12 +304,28 @@ impl World {
             hosts.get(node_id) != Some(&Host::Up)
                 || state.task(*task_id).is_some_and(|task| holds_node(task))
         });
+        self.watch_containers();
         reports
+    }
+
+    fn watch_containers(&mut self) {
+        let serving = self.running().filter(|task| self.is_ready(task));
+        let since = |id| self.serving_since.get(&id).copied().unwrap_or(self.now);
+        self.serving_since = serving.map(|task| (task.id, since(task.id))).collect();
     }
 
     /// Whether the task counts as ready as soon as it runs.
     fn is_ready(&self, task: &Task) -> bool {
-        !self.starting.contains(&task.service_id) || self.warm.contains(&task.id)
+        let is_starting = self.starting.contains(&task.service_id) && !self.warm.contains(&task.id);
+        !is_starting && task.spec.container.args != ["unready"]
+    }
+
+    /// What the task's host knows of it. Its clock for that never jumps.
+    fn proof(&self, task: &Task) -> Proof {
+        let served = self.serving_since.get(&task.id).map(|since| self.now - *since);
+        let proof = task.proof_times.zip(served).map(|(times, served)| times.proof_after(served));
+        let proof = proof.unwrap_or_default();
+        if task.status.proof == Proof::Window { Proof::Window } else { proof }
     }
 
     fn report(&self, task: &Task, state: TaskState) -> StoreAction {
@@ -304,6 +335,11 @@ impl World {
                 state,
                 at: self.wall(),
                 ready: state == TaskState::Running && self.is_ready(task),
+                proof: if state == TaskState::Running {
+                    self.proof(task)
+                } else {
+                    task.status.proof
+                },
                 awaits_port: state == TaskState::Running
                     && !self.is_ready(task)
                     && !task.route_ports.is_empty(),
@@ -502,6 +538,42 @@ impl World {
 
     pub(super) fn set_availability(&mut self, name: &str, availability: Availability) {
         self.change_node(name, |node| node.spec.availability = availability);
+    }
+
+    /// `node drain`, with a timeout in milliseconds.
+    pub(super) fn drain(&mut self, name: &str, drain_timeout_ms: Option<u64>) {
+        let node = self.state.node(self.node(name)).unwrap();
+        let availability = Availability::Drain;
+        let spec = Box::new(NodeSpec { availability, drain_timeout_ms, ..node.spec.clone() });
+        let request = UpdateNode { id: node.id, version: node.meta.version, spec };
+        let (state, now) = (&self.state, self.wall());
+        let actions =
+            requests::node::update(state, &request, false, &|_| true, &[], now, &self.ids);
+        self.apply(actions.unwrap());
+    }
+
+    /// `svc update`, without its validation.
+    pub(super) fn release(&mut self, name: &str, change: impl FnOnce(&mut ServiceSpec)) {
+        let now = self.wall();
+        self.change_service(name, |service| {
+            let mut spec = service.spec.clone();
+            change(&mut spec);
+            service.previous_spec = Some(Box::new(service.set_spec(spec, false, now)));
+            service.spec_version += 1;
+            service.update_status = Some(UpdateStatus::updating(now));
+        });
+    }
+
+    /// No manager leads for some time, so nothing is reported. Then a new term begins.
+    pub(super) fn pass_without_leader(&mut self, time: Duration) {
+        self.now += time;
+        self.restart_loops();
+    }
+
+    /// The tasks of that name that are to run, and have not ended.
+    pub(super) fn live(&self, name: &str) -> Vec<Arc<Task>> {
+        let is_live = |task: &Task| task.desired == TaskState::Running && holds_node(task);
+        self.state.tasks().filter(|it| self.name(it) == name && is_live(it)).cloned().collect()
     }
 
     pub(super) fn add_service(&mut self, spec: ServiceSpec) {

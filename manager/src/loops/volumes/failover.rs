@@ -88,6 +88,8 @@ fn is_given_up(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
         let fenced = Task {
             node_id: Some(volume.node_id),
             on_partition: OnPartition::Stop,
+            is_given_up: false,
+            of_job: false,
             ..Task::clone(task)
         };
         match DownNodes::new(state, service, inputs.moment, inputs.down_for).of(&fenced) {

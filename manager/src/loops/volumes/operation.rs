@@ -2,11 +2,10 @@
 //! wrong before the switch gives the operation up, which opens the volume again on its holder.
 
 use super::inputs::Inputs;
-use shoal_model::command::StoreAction;
 use shoal_model::volume::feed::Progress;
 use shoal_model::volume::status::{FormerData, PastFailover};
 use shoal_model::volume::{DataSource, Fate, Operation, Step};
-use shoal_model::{NodeId, TaskState, Volume, level};
+use shoal_model::{NodeId, Volume, level};
 use shoal_rules::task::orphan;
 use shoal_rules::volumes::changes::{end_operation, forget_history};
 use shoal_rules::volumes::failover::instant;
@@ -79,15 +78,6 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
     }
     operation.is_holder_off &= must_follow || !inputs.answers(volume.node_id);
     volume.status.operation = Some(operation.clone());
-    // The store has closed the volume before this pass, so no new task can be assigned after the
-    // present ones are stopped here.
-    if volume.is_closed() {
-        let wanted =
-            inputs.state.volume_tasks(volume.id).filter(|task| task.desired <= TaskState::Running);
-        let stops = wanted
-            .map(|task| StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown });
-        pass.actions.extend(stops);
-    }
     let all: Vec<&Volume> = fellows.into_iter().chain([&*volume]).collect();
     let nodes_answer = inputs.answers(operation.target)
         && (operation.is_holder_off || inputs.answers(volume.node_id));
@@ -321,7 +311,7 @@ fn note_failover(inputs: &Inputs<'_>, volume: &mut Volume, operation: &Operation
 fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: &mut Pass) {
     let reason = "its node is off, and its volume has gone to another";
     let tasks = inputs.state.volume_tasks(volume.id);
-    pass.actions.extend(tasks.flat_map(|task| orphan(task, inputs.now, reason)));
+    pass.actions.extend(tasks.map(|task| orphan(task, inputs.now, reason)));
     let next_epoch = volume.next_epoch();
     let passed_over = put_back::passed_over(inputs.state, volume, &operation);
     if !matches!(operation.source, DataSource::Holder | DataSource::Copy) {

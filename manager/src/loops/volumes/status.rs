@@ -208,7 +208,7 @@ fn has_run(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
     let serving =
         inputs.state.volume_tasks(volume.id).filter(|task| in_rotation(inputs.state, task));
     let now = inputs.moment.in_this_term();
-    let left = serving.map(|task| PROOF.saturating_sub(now.age(task.meta.updated_at))).min();
+    let left = serving.map(|task| PROOF.saturating_sub(now.age(task.serving_since()))).min();
     left.filter(|left| !left.is_zero()).into_iter().for_each(|left| pass.wake_after(left));
     left == Some(Duration::ZERO) && inputs.answers(volume.node_id)
 }

@@ -14,7 +14,7 @@ use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::netstate::EndpointId;
 use shoal_model::spec::OnPartition;
 use shoal_model::task::EXITS_KEPT_MAX;
-use shoal_model::{Task, TaskId, TaskSpec, TaskState, TaskStatus};
+use shoal_model::{Task, TaskId, TaskSpec, TaskState, TaskStatus, level};
 use std::sync::Arc;
 
 impl Indexed for Task {
@@ -86,9 +86,11 @@ impl Indexed for Task {
 impl Rules for Task {
     fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
         match before {
-            Some(before) => check_task_update(before, self).and(check_fence(state, self)),
-            None => check_new_task(state, self),
+            Some(before) => check_task_update(before, self).and(check_fence(state, self))?,
+            None => check_new_task(state, self)?,
         }
+        let starts = before.is_none_or(|before| before.desired != self.desired);
+        if starts { check_fenced_slot(state, self) } else { Ok(()) }
     }
 
     fn share_memory(&mut self, state: &State, before: Option<&Self>) {
@@ -118,8 +120,24 @@ impl Transaction<'_> {
         {
             let mut task = Task::clone(task);
             task.desired = desired;
+            task.skips_draining |= desired > TaskState::Running
+                && self.state.feature_level() >= level::V0_4
+                && is_node_down(self.state, &task);
+            check_fenced_slot(self.state, &task)?;
             self.replace(task);
         }
+        Ok(())
+    }
+
+    /// The node may have returned since the leader decided, and the task may serve again.
+    pub(crate) fn give_up(&mut self, task_id: TaskId) -> Result<(), Rejection> {
+        if self.state.task(task_id).is_some_and(|task| !is_node_down(self.state, task)) {
+            return Err(invalid(ObjectKey::Task(task_id), "its node is not down"));
+        }
+        self.change(task_id, |task: &mut Task| {
+            task.desired = task.desired.max(TaskState::Shutdown);
+            (task.skips_draining, task.is_given_up) = (true, true);
+        });
         Ok(())
     }
 
@@ -193,6 +211,9 @@ fn check_task_update(before: &Task, task: &Task) -> Result<(), Rejection> {
     if task.desired < before.desired || !is_desired_state(task.desired) {
         return Err(invalid(key, "the desired state only moves forward"));
     }
+    if (task.is_given_up, task.skips_draining) != (before.is_given_up, before.skips_draining) {
+        return Err(invalid(key, "only the store records that it is given up"));
+    }
     let binds = before.status.state < TaskState::Assigned
         && task.status.state >= TaskState::Assigned
         && !task.status.state.is_terminal();
@@ -210,6 +231,33 @@ fn check_fence(state: &State, task: &Task) -> Result<(), Rejection> {
         return Err(invalid(ObjectKey::Task(task.id), "its volume needs it to be fenced"));
     }
     Ok(())
+}
+
+/// Rejects the start of a fenced task while another one of its slot is to run, or may still do so.
+fn check_fenced_slot(state: &State, task: &Task) -> Result<(), Rejection> {
+    let is_fenced = |task: &Task| task.on_partition == OnPartition::Stop;
+    let may_run = |other: &Task| match other.desired {
+        _ if other.status.state.is_terminal() => other.unexpired_fence().is_some(),
+        TaskState::Ready => false,
+        TaskState::Running => true,
+        _ => {
+            let is_member = other.node_id.is_some_and(|id| state.node(id).is_some());
+            holds_node(other) && is_member && !other.is_given_up
+        }
+    };
+    if task.desired == TaskState::Running
+        && is_fenced(task)
+        && state.feature_level() >= level::V0_4
+        && state.tasks_beside(task).any(|other| is_fenced(other) && may_run(other))
+    {
+        let reason = "another task of its fenced slot may be running";
+        return Err(invalid(ObjectKey::Task(task.id), reason));
+    }
+    Ok(())
+}
+
+fn is_node_down(state: &State, task: &Task) -> bool {
+    task.node_id.is_some_and(|id| state.node(id).is_none_or(|node| node.is_down()))
 }
 
 /// Reuses the spec of a task in a neighbouring slot if it equals this task's. Entries carry a copy

@@ -1,5 +1,6 @@
 //! Tests of the store: its rules one by one, and its laws under random logs.
 
+mod fencing;
 mod fixture;
 mod golden;
 mod invariants;

@@ -15,6 +15,10 @@ use tracing::warn;
 /// The least time between two reports of out-of-memory kills that a task has survived.
 const KILL_REPORT_PAUSE_MIN: Duration = Duration::from_secs(10);
 
+/// A timer that fires later than this shows that the daemon has stood still. The exit of a
+/// container may then be on its way, so the daemon watches for this long before it reports a proof.
+const STALL_MAX: Duration = Duration::from_millis(500);
+
 impl Driver {
     /// Begins to probe the container that runs now, and notes its volumes.
     pub(super) fn watch_running(&mut self, task: &Task, probing: Probing) {
@@ -35,6 +39,7 @@ impl Driver {
     pub(super) async fn follow(&mut self, task: &Task) -> Result<bool, RuntimeError> {
         let grace_left = self.local.grace_left(task, self.shared.now());
         let next_search = self.next_search();
+        let next_proof = self.local.next_proof(task).map(|at| at.max(self.no_proof_before));
         let (Some(Held { id, state: HeldState::Running { running, .. } }), Some(probes)) =
             (&self.local.held, &mut self.probes)
         else {
@@ -59,6 +64,14 @@ impl Driver {
                 self.report_kill(task);
                 return Ok(true);
             }
+            () = sleep_until(next_proof.unwrap_or(self.no_proof_before)), if next_proof.is_some() => {
+                if next_proof.is_some_and(|due| due.elapsed() > STALL_MAX) {
+                    self.no_proof_before = Instant::now() + STALL_MAX;
+                } else {
+                    self.local.prove(task, shared.now());
+                }
+                return Ok(true);
+            }
             () = probes.changed() => ContainerChange::Health(known),
             () = sleep(grace_left), if is_spared => return Ok(true),
             () = sleep(next_search.unwrap_or_default()), if next_search.is_some() => {
@@ -81,8 +94,8 @@ impl Driver {
         Ok(true)
     }
 
-    /// Reports the last out-of-memory kill. Each new status restarts an update's monitor window, so
-    /// the pause until the next report outlasts that window.
+    /// Reports the last out-of-memory kill. Below feature level 11, each new status restarts an
+    /// update's monitor window, so the pause until the next report outlasts that window.
     fn report_kill(&mut self, task: &Task) {
         let window = Duration::from_nanos(task.monitor_ns.unwrap_or(0));
         self.next_kill_report = Instant::now() + KILL_REPORT_PAUSE_MIN + window * 2;

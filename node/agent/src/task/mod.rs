@@ -120,6 +120,8 @@ pub(crate) struct Driver {
     probes: Option<Probes>,
     /// When the last kill for memory may get into the status.
     next_kill_report: Instant,
+    /// The earliest time for the next proof, after the daemon has stood still.
+    no_proof_before: Instant,
     /// Containers made so far.
     made: u32,
     failures: u32,
@@ -143,6 +145,7 @@ impl Driver {
         let mut driver = Self {
             renewals: shared.lease.subscribe(),
             next_kill_report: Instant::now(),
+            no_proof_before: Instant::now(),
             shared,
             id: task.id,
             assignment,

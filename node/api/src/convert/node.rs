@@ -20,7 +20,8 @@ pub(crate) fn read_spec(body: wire::NodeSpec, at: &BodyPath) -> ApiResult<NodeSp
     let wire::NodeSpec { name, labels, role, availability } = body;
     let role = role.ok_or_else(|| at.error("Role", "expected worker or manager"))?.mirror();
     let missing = || at.error("Availability", "expected active, pause or drain");
-    Ok(NodeSpec { name, labels, role, availability: availability.ok_or_else(missing)?.mirror() })
+    let availability = availability.ok_or_else(missing)?.mirror();
+    Ok(NodeSpec { name, labels, role, availability, drain_timeout_ms: None })
 }
 
 /// Writes a node.

@@ -576,6 +576,7 @@ fn nodes_are_written_and_read_in_dockers_types() {
         node: Node {
             meta: meta(),
             spec: shoal_model::NodeSpec {
+                drain_timeout_ms: None,
                 name: "n".into(),
                 labels: BTreeMap::from([("a".into(), "b".into())]),
                 role: NodeRole::Manager,

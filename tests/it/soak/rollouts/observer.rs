@@ -327,6 +327,12 @@ impl Member {
             contact = Contact::Delayed;
         }
         let is_eligible = worker.is_some_and(|worker| worker.is_active);
-        Node { number, contact, is_eligible, is_declared_down: up.is_none() }
+        Node {
+            number,
+            contact,
+            is_eligible,
+            is_declared_down: up.is_none(),
+            is_drain_overdue: false,
+        }
     }
 }

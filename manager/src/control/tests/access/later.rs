@@ -24,7 +24,6 @@ use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, Timestamp};
 use shoal_rules::judge::ReleaseVerdict;
 use shoal_rules::{Moment, orchestrator};
 use shoal_store::consensus::Consensus as _;
-use std::collections::BTreeMap;
 
 const APP: ServiceId = ServiceId::from_bits(7);
 const HOST_IS_TAKEN: &str = "another stack uses its host name";
@@ -432,8 +431,8 @@ async fn judge(world: &World, verdict: ReleaseVerdict) -> UpdateStatus {
     let state = world.store.view();
     let now = Moment::from(Timestamp(1));
     let (service, ids) = (state.service(APP).unwrap(), CountingIds::after(1 << 50));
-    let pass =
-        orchestrator::plan_service(&state, service, now, None, &BTreeMap::new(), verdict, &ids);
+    let memory = orchestrator::LeaderMemory { verdict, ..orchestrator::LeaderMemory::NONE };
+    let pass = orchestrator::plan_service(&state, service, now, memory, &ids);
     world.consensus.propose(pass.actions).await.unwrap();
     world.store.view().service(APP).unwrap().update_status.clone().unwrap()
 }

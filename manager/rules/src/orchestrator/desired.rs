@@ -1,0 +1,73 @@
+//! The actions by which the planner changes the desired state of a task.
+
+use super::inputs::{Inputs, NodePresence, is_wanted};
+use crate::Pass;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::{Task, TaskState, fence, level};
+use shoal_store::holds_node;
+use std::time::Duration;
+
+/// Lets a prepared task start.
+pub(super) const fn start(task: &Task) -> StoreAction {
+    StoreAction::SetDesired { task_id: task.id, desired: TaskState::Running }
+}
+
+/// Stops a task, and keeps its record. If its node is lost, the same action gives it up, so the
+/// store rejects the stop if the node has returned meanwhile.
+pub(super) fn stop(inputs: &Inputs<'_>, task: &Task) -> StoreAction {
+    // A task that was never told to run has no fence to wait for.
+    let is_over =
+        task.desired == TaskState::Ready || inputs.down_nodes.of(task) == NodePresence::Lost;
+    if is_over && can_be_given_up(inputs, task) {
+        StoreAction::GiveUp { task_id: task.id }
+    } else {
+        StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown }
+    }
+}
+
+/// Stops a task because it does not serve. The store rejects that if the task has changed since.
+pub(super) fn stop_unless_changed(task: &Task) -> StoreAction {
+    let task = Task { desired: TaskState::Shutdown, ..task.clone() };
+    StoreAction::Update(Object::Task(Box::new(task)))
+}
+
+/// Stops a task, and has its record deleted afterwards. `None` if that was asked already.
+pub fn remove(task: &Task) -> Option<StoreAction> {
+    let desired = TaskState::Remove;
+    (task.desired < desired).then_some(StoreAction::SetDesired { task_id: task.id, desired })
+}
+
+/// Gives up the tasks that were asked to stop, and whose nodes were lost before they confirmed it.
+pub(super) fn give_up_unwanted(inputs: &Inputs<'_>, pass: &mut Pass) {
+    let tasks = inputs.state.tasks_by_service(inputs.service.id);
+    for task in tasks.filter(|task| !is_wanted(task) && can_be_given_up(inputs, task)) {
+        let left = match inputs.down_nodes.of(task) {
+            NodePresence::Awaited(wait) => wait,
+            NodePresence::Lost | NodePresence::Present => draining_left(inputs, task),
+        };
+        if left.is_zero() {
+            pass.actions.push(StoreAction::GiveUp { task_id: task.id });
+        } else {
+            pass.wake_after(left);
+        }
+    }
+}
+
+fn can_be_given_up(inputs: &Inputs<'_>, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| inputs.state.node(id));
+    inputs.state.feature_level() >= level::V0_4
+        && holds_node(task)
+        && !task.is_given_up
+        && node.is_some_and(|node| node.is_down())
+}
+
+/// For how long a node that was cut off may still send connections to an unwanted task. A task that
+/// is given up gets its stop signal as soon as its own node returns.
+fn draining_left(inputs: &Inputs<'_>, task: &Task) -> Duration {
+    if task.skips_draining || !task.needs_network() || task.status.state != TaskState::Running {
+        return Duration::ZERO;
+    }
+    // The margin covers the leases that the previous leader has renewed.
+    let leases = inputs.state.heartbeats().lease + fence::MARGIN;
+    leases.saturating_sub(inputs.now.in_this_term().age(task.meta.updated_at))
+}

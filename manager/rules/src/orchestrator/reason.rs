@@ -1,0 +1,107 @@
+//! Why a task must leave its node. Nodes, volumes, groups and the rebalancer only give a reason,
+//! and [`slot`](super::slot) decides when the task stops.
+
+use super::inputs::{Inputs, NodePresence, is_live};
+use crate::Moment;
+use crate::task::placement_admits;
+use shoal_model::node::DRAIN_TIMEOUT_DEFAULT;
+use shoal_model::spec::OnPartition;
+use shoal_model::{Availability, ServiceMode, Task, TaskState};
+use shoal_store::{State, holds_node};
+use std::time::Duration;
+
+/// Why a live task needs a replacement of its own version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// The leader waits no longer for its node.
+    NodeLost,
+    /// It must stop now: an operation has closed its volume, or the time of an eviction is up.
+    Forced,
+    /// Its node is drained, or no longer satisfies its constraints. It is stopped after this time,
+    /// even if no replacement serves.
+    Evicted(Duration),
+    /// The tasks that it shares data with are on another node.
+    Colocation,
+    /// The rebalancer has found a better node for it.
+    Rebalance,
+}
+
+impl Reason {
+    /// Whether the task can serve until its replacement is ready, and follows the update order.
+    pub(super) const fn is_planned(self) -> bool {
+        matches!(self, Self::Evicted(_) | Self::Colocation | Self::Rebalance)
+    }
+
+    /// The reason of a live task of the service, if it has one.
+    pub(super) fn of(inputs: &Inputs<'_>, task: &Task) -> Option<Self> {
+        if !holds_node(task) {
+            return None;
+        }
+        let evicted = eviction(inputs.state, task, inputs.now);
+        if is_lost(inputs, task) {
+            // An evicted task is of no use when its node returns.
+            let is_forced = evicted.is_some() && !task.runs_at_most_once();
+            return Some(if is_forced { Self::Forced } else { Self::NodeLost });
+        }
+        let is_moved = || {
+            let current = inputs.service.rebalance.current.filter(|it| it.old == task.id);
+            let new = current.and_then(|it| inputs.state.task(it.new));
+            let can_stay = |new: &Task| {
+                is_live(new)
+                    && !inputs.is_on_down_node(new)
+                    && eviction(inputs.state, new, inputs.now).is_none()
+            };
+            new.is_some_and(|new| can_stay(new)) && inputs.service.unfinished_update().is_none()
+        };
+        evicted
+            .or_else(|| inputs.stragglers.contains(&task.id).then_some(Self::Colocation))
+            .or_else(|| is_moved().then_some(Self::Rebalance))
+    }
+}
+
+/// [`Reason::Forced`] or [`Reason::Evicted`] for a task that its node or its volume must be rid of.
+///
+/// A task that can't be started again gets all the time that it needs, unless the drain has the
+/// timeout 0.
+pub(crate) fn eviction(state: &State, task: &Task, now: Moment) -> Option<Reason> {
+    let node = state.node(task.node_id?)?;
+    if state.volumes_of(task).any(|it| it.status.operation.is_some() && it.is_closed()) {
+        return Some(Reason::Forced);
+    }
+    if placement_admits(node, &task.spec.placement) {
+        return None;
+    }
+    let (since, timeout) = node
+        .drain()
+        .map_or((node.meta.updated_at, DRAIN_TIMEOUT_DEFAULT), |it| (it.began_at, it.timeout));
+    let left = timeout.saturating_sub(now.age(since));
+    if left.is_zero() && !timeout.is_zero() && task.outlasts_drain() {
+        return None;
+    }
+    Some(if left.is_zero() { Reason::Forced } else { Reason::Evicted(left) })
+}
+
+/// Whether an evicted job is left to finish. One that has failed makes its next attempt elsewhere.
+pub(super) fn may_finish(job: &Task) -> bool {
+    job.status.exits.is_empty() || job.status.container.as_ref().is_some_and(|it| it.pid != 0)
+}
+
+fn is_lost(inputs: &Inputs<'_>, task: &Task) -> bool {
+    // A task that was only prepared is not waited for.
+    (task.desired == TaskState::Ready && inputs.is_on_down_node(task))
+        || presence(inputs, task) == NodePresence::Lost
+}
+
+/// Tasks of a global service wait for their node, because there is nowhere else to go. But a fenced
+/// one is given up once it is dead, which resets its clients, if a new one can follow when the node
+/// is back. A paused node would get none, and a job may have finished.
+pub(super) fn presence(inputs: &Inputs<'_>, task: &Task) -> NodePresence {
+    let node = task.node_id.and_then(|id| inputs.state.node(id));
+    let is_replaceable = task.on_partition == OnPartition::Stop
+        && !task.of_job
+        && node.is_some_and(|node| node.spec.availability == Availability::Active);
+    let waits = inputs.service.spec.mode == ServiceMode::Global
+        && !is_replaceable
+        && !task.runs_at_most_once();
+    if waits { NodePresence::Present } else { inputs.down_nodes.of(task) }
+}

@@ -1,0 +1,93 @@
+//! Chooses the slots in which a planned replacement goes on, by the update parallelism.
+//!
+//! A drain, a changed label and a move share that parallelism with a running update. The update's
+//! delay does not apply to them, and a paused update does not hold them up.
+
+use super::desired::{start, stop, stop_unless_changed};
+use super::inputs::{Inputs, is_serving};
+use super::reason::Reason;
+use super::slot::{Gap, Slot};
+use super::version::is_updating;
+use crate::Pass;
+use crate::task::in_rotation;
+use shoal_model::spec::UpdateOrder;
+use shoal_model::{Task, TaskState};
+
+/// The number of slots that may have their turn at the same time.
+pub(super) fn parallelism(inputs: &Inputs<'_>) -> usize {
+    match inputs.service.rollout().parallelism {
+        0 => usize::MAX,
+        count => usize::try_from(count).unwrap_or(usize::MAX),
+    }
+}
+
+/// A task that has a planned reason to leave, and its successor.
+struct Replacement<'a, 's> {
+    slot: &'s Slot<'a>,
+    old: &'a Task,
+    new: &'a Task,
+    starts_first: bool,
+}
+
+/// Gives their turn to slots whose successors are prepared. The slots must be settled.
+pub(super) fn plan<'a: 's, 's>(
+    inputs: &Inputs<'a>,
+    slots: impl Iterator<Item = &'s Slot<'a>> + Clone,
+    pass: &mut Pass,
+) {
+    let (started, waiting): (Vec<_>, Vec<_>) = (slots.clone())
+        .filter_map(|slot| replacement(inputs, slot))
+        .partition(|it| it.new.desired == TaskState::Running);
+    let prepared =
+        Vec::from_iter(waiting.iter().filter(|it| it.new.status.state == TaskState::Ready));
+    if prepared.is_empty() {
+        return;
+    }
+    let proofs = inputs.proofs();
+    let is_empty = |slot: &Slot<'_>| {
+        slot.gap(proofs).is_some_and(|gap| gap == Gap::Move || is_updating(inputs.service))
+    };
+    let serves = |slot: &Slot<'_>| {
+        let is_proven = |task| proofs.has_passed(task) || proofs.has_served(task);
+        slot.live().any(|task| in_rotation(inputs.state, task) && is_proven(task))
+    };
+    let (mut empty, mut serving, mut starting) = (0, 0, 0);
+    for slot in slots {
+        slot.live().for_each(|task| proofs.watch(task, pass));
+        empty += usize::from(is_empty(slot));
+        serving += usize::from(serves(slot));
+        starting += usize::from(!serves(slot) && slot.is_starting(inputs));
+    }
+    let mut in_flight = started.len();
+    for it in prepared {
+        if !is_serving(it.old) || (!it.starts_first && is_empty(it.slot)) {
+            // The slot has nothing to lose.
+            pass.actions.push(stop_unless_changed(it.old));
+        } else if it.starts_first && in_flight < parallelism(inputs) {
+            in_flight += 1;
+            pass.actions.push(start(it.new));
+        } else if !it.starts_first && in_flight + empty < parallelism(inputs) {
+            // The last slot that serves waits for one that is starting, as after a failover.
+            let is_last = serves(it.slot) && serving == 1 && starting > 0;
+            if (!is_last || parallelism(inputs) == usize::MAX) && !it.slot.is_blocked(inputs, pass)
+            {
+                in_flight += 1;
+                serving -= usize::from(serves(it.slot));
+                pass.actions.push(stop(inputs, it.old));
+            }
+        }
+    }
+}
+
+fn replacement<'a, 's>(inputs: &Inputs<'a>, slot: &'s Slot<'a>) -> Option<Replacement<'a, 's>> {
+    slot.live().nth(1)?;
+    let planned = |task| Some((task, Reason::of(inputs, task).filter(|it| it.is_planned())?));
+    let (old, reason) = slot.live().find_map(planned)?;
+    let staying = slot.live().filter(|task| Reason::of(inputs, task).is_none());
+    let new = staying.min_by_key(|task| inputs.generation(task) != inputs.generation(old))?;
+    // Nobody would ask for a rebalance that costs an outage, unless overlapping tasks are worse.
+    let may_overlap = reason == Reason::Rebalance
+        && inputs.service.update_config().stated_order() != Some(UpdateOrder::StopFirst);
+    let starts_first = may_overlap || slot.starts_first(inputs.service);
+    Some(Replacement { slot, old, new, starts_first })
+}

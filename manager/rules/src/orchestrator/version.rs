@@ -1,0 +1,92 @@
+//! Which version of its service a task runs.
+
+use crate::defaults::{moved_port, route_ports};
+use crate::expansion::container_of;
+use shoal_model::history::Rollout;
+use shoal_model::{Service, Task, TaskSpec, TaskState, history, template};
+use shoal_store::State;
+
+/// The task runs the service's current spec: it was made from that version, or from an equal one
+/// before a rollback.
+pub fn is_current(state: &State, service: &Service, task: &Task) -> bool {
+    task.spec_version >= service.spec_version
+        || (has_spec_of(state, service, task)
+            && task.ports == service.ports
+            && moved_port(task, &route_ports(state, service)).is_none()
+            && (task.needs_network() || service.spec.routes.is_empty())
+            && (task.on_partition == state.own_on_partition(service, task)
+                || state.fails_over(task)))
+}
+
+/// A task's spec has its placeholders filled in; those of its node once it is assigned.
+fn has_spec_of(state: &State, service: &Service, task: &Task) -> bool {
+    let wanted = &service.spec.task;
+    let node_id = task.node_id.filter(|_| task.status.state >= TaskState::Assigned);
+    let node = node_id.and_then(|id| state.node(id));
+    let remade =
+        container_of(state, service, task).and_then(|made| match made.as_ref().zip(node) {
+            Some((container, node)) => Ok(template::for_node(container, node)?.or(made)),
+            None => Ok(made),
+        });
+    let Ok(remade) = remade else { return false };
+    match remade {
+        None => *task.spec == *wanted,
+        Some(container) => {
+            task.spec.container == container
+                && *task.spec == TaskSpec { container, ..wanted.clone() }
+        }
+    }
+}
+
+/// A number that the tasks of one version share. That of the current version is the greatest.
+pub(super) fn generation(state: &State, service: &Service, task: &Task) -> u64 {
+    if is_current(state, service, task) { u64::MAX } else { task.spec_version }
+}
+
+/// Whether an update or a rollback is under way, and not paused.
+pub(super) fn is_updating(service: &Service) -> bool {
+    service.unfinished_update().is_some_and(|status| status.state.is_moving())
+}
+
+/// Whether a slot keeps its version until the update reaches it. That is so while the new version
+/// is not known to work. A rollback returns to one that is.
+pub(super) fn keeps_versions(service: &Service) -> bool {
+    service.unfinished_update().is_some_and(|status| !status.state.is_rollback())
+}
+
+/// Whether the version of an outdated task was rolled back, or was only a canary. `was_rolled_out`:
+/// an update has given the task's slot that version.
+pub(super) fn is_withdrawn(
+    state: &State,
+    service: &Service,
+    task: &Task,
+    was_rolled_out: bool,
+) -> bool {
+    let Some(good) = service.history.last_completed() else { return false };
+    let mut then = service.clone();
+    let own = service.history.earlier.iter().rfind(|version| {
+        then.spec = history::restored(&version.spec, &service.spec);
+        has_spec_of(state, &then, task)
+    });
+    own.is_some_and(|own| {
+        own.rollout != Rollout::Completed
+            && own.spec.task != good.spec.task
+            && (own.rollout == Rollout::Failed || own.number < good.number || !was_rolled_out)
+    })
+}
+
+/// The service as it was when `task` was made. `None` if that spec is no longer kept, or its
+/// secrets or networks were removed.
+pub(super) fn service_of(state: &State, service: &Service, task: &Task) -> Option<Service> {
+    let kept = service.history.earlier.iter().rev().map(|version| &*version.spec);
+    let mut then =
+        Service { spec_version: task.spec_version, ports: task.ports.clone(), ..service.clone() };
+    let is_found = service.previous_spec.as_deref().into_iter().chain(kept).any(|spec| {
+        then.spec = history::restored(spec, &service.spec);
+        has_spec_of(state, &then, task)
+    });
+    let overlays = then.spec.task.networks.iter().map(|it| it.network_id);
+    let locals = then.spec.task.local_networks.iter().map(|it| it.network_id);
+    let has_networks = overlays.chain(locals).all(|id| state.network(id).is_some());
+    (is_found && has_networks && state.missing_secret(&then.spec).is_none()).then_some(then)
+}
