@@ -143,6 +143,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /nodes/{name}/what-if", "worker1", "", ""),
         ("get /nodes/{name}/replacement", "worker1", "", ""),
         ("get /nodes/{name}/held-volumes", "worker1", "", ""),
+        ("get /nodes/{name}/drain", "worker1", "", ""),
         ("post /volumes/{name}/policy/review", "data", "", "{}"),
         ("get /images/pin", "", "?name=busybox", ""),
         ("post /routes/traefik/plan", "", "", "{}"),

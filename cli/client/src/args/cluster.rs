@@ -37,7 +37,7 @@ pub(crate) enum NodeCommand {
     Df(super::usage::DfArgs),
     /// Remove unused images and the build cache from nodes; what services need stays
     Prune(super::usage::NodePruneArgs),
-    /// Start moving all tasks off nodes, and give them no new ones
+    /// Move all tasks off nodes, each service in its update order, and give them no new ones
     Drain {
         /// First move the volumes of services to other nodes, while their tasks run
         #[arg(long)]
@@ -45,8 +45,14 @@ pub(crate) enum NodeCommand {
         /// Drain although tasks have their volumes there; they stop until the node is activated
         #[arg(short, long, conflicts_with = "move_volumes")]
         force: bool,
+        /// Stop what is left after this time; 0 stops everything at once [default: 10m]
+        #[arg(long, value_name = "DURATION")]
+        timeout: Option<String>,
+        /// Return without waiting for the tasks to move
+        #[arg(short, long)]
+        detach: bool,
         /// Show where the tasks would go and whether they all fit, and change nothing
-        #[arg(long)]
+        #[arg(long, conflicts_with_all = ["timeout", "detach"])]
         plan: bool,
         /// Names or IDs (`self` for the current node)
         #[arg(required = true, value_name = "NODE")]

@@ -40,6 +40,7 @@ pub(crate) mod net;
 pub(crate) mod network;
 pub(crate) mod node;
 mod node_disk;
+mod node_drain;
 mod one_off;
 mod pin;
 mod placement;

@@ -6,6 +6,7 @@ use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
 use crate::commands::container::print_warnings;
 use crate::commands::departure::follow_drain;
+use crate::commands::node_drain::{Follower, progress};
 use crate::commands::volume::drain;
 use crate::commands::{describe_each, filtered, for_each, placement, print, style, tasks};
 use crate::error::{CliError, OLD_DAEMON, Result};
@@ -19,6 +20,7 @@ use shoal_wire::docker::system::SwarmInfo;
 use shoal_wire::v1::placement::{ASSIGN_PATH, PathAssignment};
 use shoal_wire::v1::review::{CHOOSE_MACHINE, DRAIN, MachineChoice, NodeDrain};
 use shoal_wire::v1::volume::DECLARE_OFF;
+use std::collections::BTreeMap;
 
 const COLUMNS: &[Column] = &[
     ("ID", "Marked"),
@@ -55,22 +57,11 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         NodeCommand::Drain { nodes, move_volumes, plan: true, .. } => {
             placement::plan_drain(client, nodes, move_volumes).await
         }
-        NodeCommand::Drain { nodes, move_volumes, force, plan: false } => {
-            let all = for_each(&nodes, async |name| {
-                let node: Node =
-                    client.get(&["nodes", &resolved(client, name).await?]).json().await?;
-                if move_volumes {
-                    drain::move_away(client, &node.id).await?;
-                }
-                drain_one(client, &node.id, force).await?;
-                follow_drain(client, &node.id, |text| eprintln!("{name}: {text}")).await?;
-                eprintln!(
-                    "{name}: its tasks now move to other nodes that can run them, and it gets no new ones. \
-                     `shoal node ps {name}` shows which are left."
-                );
-                print(&format!("{name}\n"))
-            });
-            drain::interruptible(all).await
+        NodeCommand::Drain { nodes, move_volumes, force, timeout, detach, plan: false } => {
+            let timeout = timeout.map(|text| parse::nanos("--timeout", &text)).transpose()?;
+            let timeout_milliseconds = timeout.map(|ns| ns / 1_000_000);
+            let request = NodeDrain { force, timeout_milliseconds };
+            drain::interruptible(drain_all(client, &nodes, &request, move_volumes, detach)).await
         }
         NodeCommand::Df(args) => super::node_disk::df(client, args).await,
         NodeCommand::Prune(args) => super::node_disk::prune(client, args).await,
@@ -120,15 +111,53 @@ async fn assign(client: &Client, node: &str, path: String, from: Option<String>)
     print(&format!("{}\n", request.path))
 }
 
-async fn drain_one(client: &Client, id: &str, force: bool) -> Result<()> {
+/// All nodes are marked before the first is waited for, so that no task moves to one of the others.
+async fn drain_all(
+    client: &Client,
+    nodes: &[String],
+    request: &NodeDrain,
+    move_volumes: bool,
+    detach: bool,
+) -> Result<()> {
+    let mut begun = BTreeMap::new();
+    let marked = for_each(nodes, async |name| {
+        let node: Node = client.get(&["nodes", &resolved(client, name).await?]).json().await?;
+        if move_volumes {
+            drain::move_away(client, &node.id).await?;
+        }
+        let before = if detach { None } else { progress(client, &node.id).await? };
+        drain_one(client, &node.id, request).await?;
+        begun.insert(name.to_owned(), (node.id, before));
+        Ok(())
+    })
+    .await;
+    let names = Vec::from_iter(nodes.iter().filter(|name| begun.contains_key(*name)).cloned());
+    let followed = for_each(&names, async |name| {
+        let Some((id, before)) = begun.get(name) else { return Ok(()) };
+        if !detach {
+            follow_drain(client, id, |text| eprintln!("{name}: {text}")).await?;
+        }
+        match before {
+            Some(before) => Follower::new(name, before.clone()).follow(client, id).await?,
+            None => eprintln!(
+                "{name}: its tasks now move to other nodes that can run them, and it gets no new ones. \
+                 `shoal node ps {name}` shows which are left."
+            ),
+        }
+        print(&format!("{name}\n"))
+    });
+    followed.await.and(marked)
+}
+
+async fn drain_one(client: &Client, id: &str, request: &NodeDrain) -> Result<()> {
     let mut round = 0;
     let drained = until_current(async || {
         round += 1;
-        Attempt::of(round, client.v1(&DRAIN, &[id]).body(&NodeDrain { force }).send().await)
+        Attempt::of(round, client.v1(&DRAIN, &[id]).body(request).send().await)
     });
     match drained.await {
         Ok(answer) => print_warnings(&answer.warnings),
-        Err(error) if error.is_not_found() && force => {
+        Err(error) if error.is_not_found() && request.force => {
             let set = |spec: &mut NodeSpec| {
                 spec.availability = Some(super::swarm::availability(Availability::Drain));
                 Ok(true)

@@ -22,7 +22,8 @@ use std::time::Duration;
 const DEMOTION_MAX: Duration = Duration::from_secs(60);
 /// The leader notices within this time that a node has left without a word.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-const DRAIN_MAX: Duration = Duration::from_secs(600);
+/// The default timeout of a drain, and time for the tasks that it stops then.
+const DRAIN_MAX: Duration = Duration::from_secs(720);
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 
 pub(super) async fn remove(flags: &GlobalFlags, args: &RemoveArgs) -> Result<()> {

@@ -10,6 +10,11 @@ pub const DRAIN: Endpoint<Warnings, (), NodeDrain> = Endpoint::new(
     "/nodes/{name}/drain",
     "Drains a node, unless that stops tasks which have their data on it.",
 );
+pub const DRAIN_PROGRESS: Endpoint<DrainProgress> = Endpoint::new(
+    Method::Get,
+    "/nodes/{name}/drain",
+    "Lists the tasks that a node's drain is waiting for.",
+);
 pub const HELD_VOLUMES: Endpoint<Vec<Volume>> = Endpoint::new(
     Method::Get,
     "/nodes/{name}/held-volumes",
@@ -36,6 +41,27 @@ objects! {
     pub struct NodeDrain {
         /// Accepts that tasks with data on the node stop until it is activated.
         force: bool,
+        /// How long to wait for replacements and jobs before what is left is stopped. The default
+        /// is 10 minutes, and 0 stops everything at once.
+        timeout_milliseconds: Option<u64>,
+    }
+
+    /// How far the drain of a node is. The lists have names of tasks, such as `web.1`.
+    pub struct DrainProgress {
+        /// The time until the drain stops what is left. Absent if the node is not drained.
+        milliseconds_left: Option<u64>,
+        /// The node can't report the end of its tasks.
+        is_node_down: bool,
+        /// The tasks that serve on the node, and its running jobs.
+        running: Vec<String>,
+        /// The node's jobs with `restart: "no"` and one-off tasks, which the timeout does not stop.
+        unrestartable: Vec<String>,
+        /// The node's other tasks, which are stopping or about to.
+        stopping: Vec<String>,
+        /// The replacements that are on their way. They are listed once nothing is `Running`.
+        starting: Vec<String>,
+        /// The replacements that have found no node, or have crashed.
+        failing: Vec<String>,
     }
 
     /// The body of [`CHECK_REMOVAL`].

@@ -11,6 +11,7 @@ mod certificates;
 mod cluster_backup;
 mod cluster_volumes;
 mod dns_records;
+mod drain;
 mod entrance;
 mod events;
 mod failed_requests;

@@ -1,6 +1,6 @@
 //! What Docker lacks for nodes: a drain and a removal with refusals, and the choice among clones.
 
-use crate::caller::Permission::Write;
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
@@ -8,14 +8,16 @@ use crate::error::ApiResult;
 use crate::state::Api;
 use shoal_model::Availability;
 use shoal_model::control::PlannedChange;
-use shoal_model::control::request::{ChooseMachine, UpdateNode};
+use shoal_model::control::request::{ChooseMachine, ListTasks, UpdateNode};
 use shoal_wire::v1::review::{
-    CHECK_REMOVAL, CHOOSE_MACHINE, DRAIN, MachineChoice, MachineRemoval, NodeDrain, Warnings,
+    CHECK_REMOVAL, CHOOSE_MACHINE, DRAIN, DRAIN_PROGRESS, DrainProgress, MachineChoice,
+    MachineRemoval, NodeDrain, Warnings,
 };
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&DRAIN, Write.admin(), drain),
+        v1(&DRAIN_PROGRESS, Read.admin(), drain_progress),
         v1(&CHECK_REMOVAL, Write.admin(), check_removal),
         v1(&CHOOSE_MACHINE, Write.admin(), choose),
     ]
@@ -26,8 +28,20 @@ async fn drain(api: Api, call: V1<(), NodeDrain>) -> ApiResult<Warnings> {
     let warnings = cluster::review(&api, PlannedChange::Drain(node.id), call.body.force).await?;
     let mut spec = Box::new(node.spec);
     spec.availability = Availability::Drain;
+    spec.drain_timeout_ms = call.body.timeout_milliseconds;
     ask(&api, UpdateNode { id: node.id, version: node.meta.version, spec }).await?;
     Ok(Warnings { warnings })
+}
+
+async fn drain_progress(api: Api, call: V1) -> ApiResult<DrainProgress> {
+    let node = cluster::node(&api, &call.name).await?.node;
+    let list = |node_id| ListTasks { service_id: None, node_id, with_one_offs: node_id.is_some() };
+    let own = ask(&api, list(Some(node.id))).await?;
+    let mut progress = super::drain::of_node(&node, &own, crate::time::now());
+    if progress.running.is_empty() || progress.is_node_down {
+        super::drain::add_replacements(&mut progress, &node, &ask(&api, list(None)).await?);
+    }
+    Ok(progress)
 }
 
 async fn choose(api: Api, call: V1<(), MachineChoice>) -> ApiResult<()> {
