@@ -3,6 +3,7 @@
 mod deployments;
 mod project_files;
 mod release_table;
+mod replacements;
 mod rollbacks;
 mod rollouts;
 mod stacks;
