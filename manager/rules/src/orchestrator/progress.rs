@@ -71,17 +71,20 @@ pub(super) struct Progress<'a> {
     pub(super) steps: Vec<Step<'a>>,
 }
 
+/// The task of a global service on a drained node is not updated. The drain stops it.
+fn is_drained(state: &State, key: ReplicaKey) -> bool {
+    matches!(key, ReplicaKey::Node(id) if state.node(id).is_some_and(|it| it.drain().is_some()))
+}
+
 impl<'a> Progress<'a> {
     pub(super) fn of(state: &'a State, service: &'a Service, now: Moment) -> Self {
         let started_at =
             service.update_status.as_ref().map_or(now.wall, |status| status.started_at);
         let proofs = Proofs { state, service, now };
         let mut progress = Self { state, service, proofs, started_at, steps: Vec::new() };
-        // The task of a global service on a drained node is not updated, but stopped.
-        let is_drained = |key: &ReplicaKey| matches!(key, ReplicaKey::Node(id) if state.node(*id).is_some_and(|it| it.drain().is_some()));
         let mut steps: Vec<_> = slots(service, state.tasks_by_service(service.id))
             .into_iter()
-            .filter(|(key, slot)| !is_drained(key) || slot.wanted().next().is_none())
+            .filter(|(key, slot)| !is_drained(state, *key) || slot.wanted().next().is_none())
             .filter(|(_, place)| place.tasks.iter().any(|task| task.desired != TaskState::Remove))
             .map(|(place, tasks)| progress.step(place, tasks))
             .collect();
@@ -124,6 +127,14 @@ impl<'a> Progress<'a> {
             }),
         };
         needs_task && self.steps.iter().all(|step| step.stage == Stage::Absent)
+    }
+
+    /// Whether an older version of a global service still serves on a node that is being drained.
+    pub(super) fn awaits_drain(&self) -> bool {
+        let is_outdated = |task| is_serving(task) && !is_current(self.state, self.service, task);
+        let slots = slots(self.service, self.state.tasks_by_service(self.service.id));
+        let mut drained = slots.iter().filter(|(key, _)| is_drained(self.state, **key));
+        drained.any(|(_, slot)| slot.live().any(|task| !task.of_job && is_outdated(task)))
     }
 
     /// How many places have had their turn in this update, or have it now.

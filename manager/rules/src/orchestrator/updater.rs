@@ -365,7 +365,7 @@ fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, p
     }
     // A crash that the update tolerates is a result too.
     let mut done = progress.at(&[Stage::Done]).filter(|it| progress.repaired_crash(it).is_none());
-    if done.any(|step| step.new.is_some_and(is_awaited)) {
+    if done.any(|step| step.new.is_some_and(is_awaited)) || progress.awaits_drain() {
         return;
     }
     let keeps_old = |step: &&Step<'_>| step.stage != Stage::Absent && !step.old.is_empty();

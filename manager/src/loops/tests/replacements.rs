@@ -216,8 +216,9 @@ fn a_global_service_stops_last_during_its_update_too() {
     let drained =
         "node a, service agent global start-first monitor=2, service batch 1 job=1, node b";
     check(&format!(
-        "{drained}, drain a, release agent run=new, wait 10, state agent completed
-         = agent.0@a agent.0@b/2 batch.1@a"
+        "{drained}, drain a, release agent run=new, wait 400, state agent updating
+         = agent.0@a agent.0@b/2 batch.1@a
+         complete batch.1, state agent completed, = agent.0@b/2 batch.1@a:complete"
     ));
     check(&format!(
         "{drained}, release agent run=crash, wait 5, state agent paused, drain a, wait 10
