@@ -69,7 +69,8 @@ pub(super) fn standing(task: &Task) -> impl Ord + use<> {
     (is_serving(task), task.status.state, task.meta.created_at, task.id)
 }
 
-fn is_unproven_trial(task: &Task) -> bool {
+/// Whether an update has made the task, and its node has yet to report that it serves reliably.
+pub(super) fn is_unproven_trial(task: &Task) -> bool {
     task.monitor_ns.is_some() && task.proof_times.is_some() && task.status.proof == Proof::None
 }
 

@@ -6,7 +6,7 @@
 use super::desired::{start, stop, stop_unless_changed};
 use super::inputs::{Inputs, is_serving};
 use super::reason::Reason;
-use super::slot::{Gap, Slot};
+use super::slot::{Gap, Slot, is_unproven_trial};
 use super::version::is_updating;
 use crate::Pass;
 use crate::task::in_rotation;
@@ -66,6 +66,9 @@ pub(super) fn plan<'a: 's, 's>(
         } else if it.starts_first && in_flight < parallelism(inputs) {
             in_flight += 1;
             pass.actions.push(start(it.new));
+        } else if !it.starts_first && is_unproven_trial(it.old) {
+            // Until the task has proved itself, its slot's gap would count as the update's, which
+            // holds nothing up during a pause.
         } else if !it.starts_first && in_flight + empty < parallelism(inputs) {
             // The last slot that serves waits for one that is starting, as after a failover.
             let is_last = serves(it.slot) && serving == 1 && starting > 0;
