@@ -4,7 +4,7 @@
 use super::inputs::{Inputs, NodePresence, ReplicaKey, is_live, is_serving, is_wanted};
 use super::proof::Proofs;
 use super::restart::ended_badly;
-use super::version::{is_current, is_updating, is_withdrawn, keeps_versions};
+use super::version::{generation, is_current, is_updating, is_withdrawn, keeps_versions};
 use crate::Pass;
 use crate::task::placement_admits;
 use shoal_model::proof::Proof;
@@ -209,7 +209,14 @@ impl<'a> Slot<'a> {
         if proofs.has_served(new) || !is_reachable(new) || !new.status.refusals.is_empty() {
             return None;
         }
-        let is_moved = |old: &Task| old.spec_version == new.spec_version && !is_unproven_trial(old);
+        let is_earlier = |old: &&Task| old.meta.created_at <= new.meta.created_at;
+        let last = stopped().rfind(is_earlier)?;
+        // A rollback keeps tasks with an earlier number than that of their successors.
+        let version = |task| generation(proofs.state, proofs.service, task);
+        let is_kept = |old: &Task| old.id == last.id && version(last) == version(new);
+        let is_moved = |old: &Task| {
+            (old.spec_version == new.spec_version || is_kept(old)) && !is_unproven_trial(old)
+        };
         // A successor that fails holds up the rest of its own drain, unless the slot failed before.
         let is_written_off = |old: &Task| {
             let node = old.node_id.and_then(|id| proofs.state.node(id));
@@ -218,8 +225,7 @@ impl<'a> Slot<'a> {
                 && (was_crashing(old)
                     || node.is_none_or(|node| placement_admits(node, &old.spec.placement)))
         };
-        let is_earlier = |old: &&Task| old.meta.created_at <= new.meta.created_at;
-        if stopped().rfind(is_earlier).is_none_or(is_written_off) {
+        if is_written_off(last) {
             return None;
         }
         Some(if stopped().filter(is_earlier).any(is_moved) { Gap::Move } else { Gap::Update })
