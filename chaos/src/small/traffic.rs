@@ -33,7 +33,8 @@ impl Traffic {
 
     /// The nodes with a lease that send new connections to a task, which has left rotation at
     /// `left_at`. As in the large scenario, the managers need not wait for longer than a lease, nor
-    /// for a node that has been without one since.
+    /// for a node that has been without one since. A node that was removed reaches no task, because
+    /// the others drop it from the overlay.
     pub(super) fn senders(
         &self,
         world: &World,
@@ -41,8 +42,14 @@ impl Traffic {
         left_at: Option<Duration>,
         now: Duration,
     ) -> impl Iterator<Item = u64> {
+        let is_removed = move |number: u64| {
+            let stored = world.newest().zip(world.node_id(number));
+            world.with_plan(|plan| plan.removed.contains(&number))
+                && stored.is_none_or(|(state, id)| state.node(id).is_none())
+        };
         let sends = move |number: u64, lapsed_at: Duration| {
             world.machine(number).overlay.sends_to(task)
+                && !is_removed(number)
                 && lease_end(world, number).is_some_and(|end| now < end)
                 && left_at.is_none_or(|left_at| lapsed_at < left_at && now < left_at + lease())
         };
