@@ -49,7 +49,7 @@ pub trait TrialStore {
 /// follows.
 ///
 /// # Errors
-/// Another deployment was committed since the caller read the stack.
+/// Another deployment was committed since the caller read the stack, or it is being removed.
 pub fn next_stack(
     state: &State,
     steps: &Steps<'_>,
@@ -58,19 +58,7 @@ pub fn next_stack(
 ) -> Result<Stack, Failure> {
     let name = steps.name;
     let before = state.stack_by_name(steps.name);
-    if before.map(|stack| stack.current.deployment_id) != request.follows {
-        let what = before.map_or_else(
-            || "was removed".to_owned(),
-            |stack| format!("got version {} from another deployment", stack.current.number),
-        );
-        let text = format!("stack `{name}` {what} while this one was prepared: deploy again");
-        return Err(Failure::new(ErrorCode::Conflict, text));
-    }
-    if before.is_some_and(|stack| stack.is_removing) {
-        return Err(Failure::precondition(format!(
-            "stack `{name}` is being removed: wait for that with `shoal stack rm {name}`, and deploy again"
-        )));
-    }
+    check_unchanged(name, before, request)?;
     canary::check_options(before, request)?;
     let mut current = StackVersion {
         number: 1,
@@ -130,6 +118,28 @@ pub fn next_stack(
         dialect: dialect::after(state, request)?,
         is_removing: false,
     })
+}
+
+/// Refuses a deployment if another one, or a removal, has come first.
+fn check_unchanged(
+    name: &str,
+    before: Option<&Stack>,
+    request: &DeployStack,
+) -> Result<(), Failure> {
+    if before.map(|stack| stack.current.deployment_id) != request.follows {
+        let what = before.map_or_else(
+            || "was removed".to_owned(),
+            |stack| format!("got version {} from another deployment", stack.current.number),
+        );
+        let text = format!("stack `{name}` {what} while this one was prepared: deploy again");
+        return Err(Failure::new(ErrorCode::Conflict, text));
+    }
+    if before.is_some_and(|stack| stack.is_removing) {
+        return Err(Failure::precondition(format!(
+            "stack `{name}` is being removed: wait for that with `shoal stack rm {name}`, and deploy again"
+        )));
+    }
+    Ok(())
 }
 
 /// A rollback has the release of the version that it restores.
