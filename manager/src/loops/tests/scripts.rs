@@ -40,33 +40,7 @@ pub(super) fn check(script: &str) {
 
 pub(super) fn step(world: &mut World, line: &str) {
     let words: Vec<&str> = line.split_whitespace().collect();
-    let since = world.since();
     match words.as_slice() {
-        ["node", name, labels @ ..] => {
-            let labels: Vec<_> = labels.iter().filter_map(|l| l.split_once('=')).collect();
-            world.add_node(name, &labels);
-        }
-        ["drain", name, seconds @ ..] => {
-            world.drain(name, seconds.first().map(|it| it.parse::<u64>().unwrap() * 1_000));
-        }
-        ["active", name] => world.set_availability(name, Availability::Active),
-        ["pause", name] => world.set_availability(name, Availability::Pause),
-        ["kill", name] => world.power(world.node(name), Host::Dead(since)),
-        ["cut", name] => world.power(world.node(name), Host::Cut(since)),
-        ["heal", name] => world.power(world.node(name), Host::Up),
-        ["bye", name] => world.set_node_state(world.node(name), NodeState::Disconnected),
-        [word @ ("full" | "roomy"), name] => world.set_disk_full(name, *word == "full"),
-        [word @ ("shutdown" | "boot"), name] => world.change_node(name, |node| {
-            node.description.as_mut().unwrap().is_shutting_down = *word == "shutdown";
-        }),
-        ["forget", name] => world.forget_node(name),
-        ["remove", name] => world.remove_node(name),
-        ["off", name] => world.declare_off(name),
-        ["stuck", name] => drop(world.stuck.insert(world.node(name))),
-        ["unstuck", name] => drop(world.stuck.remove(&world.node(name))),
-        ["label", name, key, value] => world.change_node(name, |node| {
-            node.spec.labels.insert((*key).to_owned(), (*value).to_owned());
-        }),
         ["service", name, mode, options @ ..] => {
             let mut spec = service(name, mode, options);
             spec.task.networks = networks(world, options);
@@ -113,12 +87,47 @@ pub(super) fn step(world: &mut World, line: &str) {
         ["containers", count] => assert_eq!(world.containers().to_string(), *count, "{line}"),
         ["refused", task, text @ ..] => refused(world, task, &text.join(" ")),
         words => {
-            let known = update_step(world, words, line)
+            let known = node_step(world, words)
+                || update_step(world, words, line)
                 || network_step(world, words, line)
                 || volume_step(world, words, line);
             assert!(known, "not a step: {line}");
         }
     }
+}
+
+/// Runs a step that changes a node. Returns false for any other step.
+fn node_step(world: &mut World, words: &[&str]) -> bool {
+    let since = world.since();
+    match words {
+        ["node", name, labels @ ..] => {
+            let labels: Vec<_> = labels.iter().filter_map(|l| l.split_once('=')).collect();
+            world.add_node(name, &labels);
+        }
+        ["drain", name, seconds @ ..] => {
+            world.drain(name, seconds.first().map(|it| it.parse::<u64>().unwrap() * 1_000));
+        }
+        ["active", name] => world.set_availability(name, Availability::Active),
+        ["pause", name] => world.set_availability(name, Availability::Pause),
+        ["kill", name] => world.power(world.node(name), Host::Dead(since)),
+        ["cut", name] => world.power(world.node(name), Host::Cut(since)),
+        ["heal", name] => world.power(world.node(name), Host::Up),
+        ["bye", name] => world.set_node_state(world.node(name), NodeState::Disconnected),
+        [word @ ("full" | "roomy"), name] => world.set_disk_full(name, *word == "full"),
+        [word @ ("shutdown" | "boot"), name] => world.change_node(name, |node| {
+            node.description.as_mut().unwrap().is_shutting_down = *word == "shutdown";
+        }),
+        ["forget", name] => world.forget_node(name),
+        ["remove", name] => world.remove_node(name),
+        ["off", name] => world.declare_off(name),
+        ["stuck", name] => drop(world.stuck.insert(world.node(name))),
+        ["unstuck", name] => drop(world.stuck.remove(&world.node(name))),
+        ["label", name, key, value] => world.change_node(name, |node| {
+            node.spec.labels.insert((*key).to_owned(), (*value).to_owned());
+        }),
+        _ => return false,
+    }
+    true
 }
 
 /// A step that compares the state of an update; false: it does not.
