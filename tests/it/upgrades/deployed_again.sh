@@ -33,6 +33,10 @@ same() { sorted everywhere "$1" | diff "$1.before" - >&2; }
 
 make_projects() {
     cp -r "$here/files" projects
+    # These files rely on Swarm's meaning, which a new stack has to ask for since 0.3.0.
+    if (($(shoal info --format '{{.Swarm.FeatureLevel}}') >= 10)); then
+        echo 'x-dialect: swarm' | tee -a projects/{office,wiki}/compose.yaml
+    fi
     mkdir projects/shop/cgi-bin
     printf '#!/bin/sh\necho Content-Type: text/plain; echo; wget -qO- http://db/name\n' >projects/shop/cgi-bin/index.cgi
     chmod +x projects/shop/cgi-bin/index.cgi
@@ -148,6 +152,7 @@ from plain shoal deploy
 same marks
 # Replicas that each have their own data can't get the new meaning, not even as a new stack.
 shoal stack rm wiki
+sed -i /^x-dialect:/d projects/wiki/compose.yaml
 refused wiki_pages from wiki shoal deploy
 echo 'x-dialect: swarm' >>projects/wiki/compose.yaml
 from wiki as token-deployer shoal deploy
