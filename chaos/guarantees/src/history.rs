@@ -87,6 +87,8 @@ pub(crate) struct ServiceHistory {
     pub(crate) has_version_served: bool,
     /// The wanted version could not be tried, because there was nowhere to run it.
     pub(crate) is_version_untried: bool,
+    /// The number of the last version whose update completed untried. A rollback returns to it.
+    untried_fallback: Option<u64>,
     /// A bad version has run since an update was last complete. A pause leaves its tasks in place.
     pub(crate) has_run_bad_version: bool,
     /// How often the program of a job has started, up to two.
@@ -179,7 +181,13 @@ impl History {
             self.processes.iter_mut().for_each(|(_, history)| history.was_unwanted = true);
         }
         if previous.version != seen.service.version {
-            (service.has_version_served, service.is_version_untried) = (false, false);
+            if matches!(previous.rollout, Rollout::None | Rollout::Completed) {
+                let number = previous.version.number;
+                service.untried_fallback = service.is_version_untried.then_some(number);
+            }
+            service.has_version_served = false;
+            service.is_version_untried =
+                service.untried_fallback == Some(seen.service.version.number);
         }
         // The update of a service without replicas is complete at once.
         let was_due = previous.version != seen.service.version
