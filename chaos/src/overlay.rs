@@ -10,11 +10,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use shoal_agent::{NetworkSink, SinkError};
 use shoal_model::netstate::{EndpointId, NetState};
-use shoal_model::{TaskId, Version};
+use shoal_model::{NodeId, TaskId, Version};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Milliseconds until a state is in force.
 const APPLY_MS: Range<u64> = 1..120;
@@ -27,6 +28,8 @@ struct Kernel {
     /// The daemon lives and has a lease.
     live: bool,
     key_rotations: u64,
+    /// Whether no peer answers the node's probes.
+    is_broken: watch::Sender<bool>,
     /// When the last request ends that the node's proxy has sent to each task.
     requests: BTreeMap<TaskId, Duration>,
     random: StdRng,
@@ -50,6 +53,7 @@ impl FakeOverlay {
             state: Arc::default(),
             live: false,
             key_rotations: 0,
+            is_broken: watch::Sender::new(false),
             requests: BTreeMap::new(),
             random: StdRng::seed_from_u64(seed),
         })))
@@ -82,6 +86,11 @@ impl FakeOverlay {
         act: impl FnOnce(&mut BTreeMap<TaskId, Duration>) -> T,
     ) -> T {
         act(&mut self.lock().requests)
+    }
+
+    /// Begins or ends a time in which no peer answers the node's probes.
+    pub(crate) fn set_broken(&self, is_broken: bool) {
+        self.lock().is_broken.send_replace(is_broken);
     }
 
     /// The daemon does not live any more.
@@ -119,6 +128,20 @@ impl NetworkSink for FakeOverlay {
         let (kernel, now) = (self.lock(), elapsed());
         let open = kernel.requests.iter().filter(|(_, end)| now < **end).map(|(task, _)| *task);
         Some(open.filter(|task| !kernel.is_in_rotation(*task)).collect())
+    }
+
+    async fn suspects(&self, known: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let mut is_broken = self.lock().is_broken.subscribe();
+        loop {
+            let peers = is_broken.borrow_and_update().then(|| self.state());
+            // The leader leaves the node itself out.
+            let peers = peers.iter().flat_map(|state| state.nodes.keys().copied()).collect();
+            if peers != known {
+                return peers;
+            }
+            // The sender lives as long as `self`.
+            let _changed = is_broken.changed().await;
+        }
     }
 
     async fn confirmed(&self, _: Version) {}

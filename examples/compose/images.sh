@@ -135,11 +135,12 @@ postgres_with_pgbackrest() {
     official_postgres /usr/bin/pgbackrest
 }
 
-# python3-flask, python3-gunicorn, python3-psycopg: Python, with the libraries of examples/shop already installed.
-official_python() {
-    # The standard library, and the modules that loading these three brings in.
-    modules=$(/usr/bin/python3 -I - <<'END'
-import os, sys, flask, gunicorn.app.wsgiapp, gunicorn.workers.gthread, psycopg
+# Copies Python with its standard library, and the modules that loading the named ones brings in.
+python_with() {
+    modules=$(/usr/bin/python3 -I - "$@" <<'END'
+import importlib, os, sys
+for name in sys.argv[1:]:
+    importlib.import_module(name)
 print(os.path.dirname(os.__file__))
 for name, module in list(sys.modules.items()):
     file = getattr(module, "__file__", None) or ""
@@ -151,6 +152,26 @@ END
     tar -c -C / --dereference --exclude 'config-3*' --exclude test --exclude sitecustomize.py $(echo "$modules" | cut -c 2-) | tar -x
     # shellcheck disable=SC2046 # Both list several files.
     programs /usr/bin/python3 /usr/lib/*/libpq.so.5 $(find usr/lib -name '*.so' -printf '/%p\n')
+}
+
+# postgresql, patroni, python3-etcd: what examples/patroni builds.
+postgres_with_patroni() {
+    python_with patroni.__main__ patroni.api patroni.ctl patroni.dcs.etcd3 patroni.ha patroni.postgresql psycopg2
+    cp -r --parents /usr/bin/patroni /usr/bin/patronictl /usr/lib/python3/dist-packages/patroni-*-info .
+    home=$(printf '%s\n' /usr/lib/postgresql/* | sort -V | tail -n 1)
+    official_postgres "$home/bin/pg_basebackup" "$home/bin/pg_controldata" "$home/bin/pg_rewind" "$home/bin/pg_waldump" \
+        "$home/lib/libpqwalreceiver.so" /usr/lib/*/ossl-modules/legacy.so
+}
+
+# etcd-server, etcd-client
+official_etcd() {
+    programs /usr/bin/etcd /usr/bin/etcdctl
+    import_as_named -c 'CMD ["etcd"]'
+}
+
+# python3-flask, python3-gunicorn, python3-psycopg: Python, with the libraries of examples/shop already installed.
+official_python() {
+    python_with flask gunicorn.app.wsgiapp gunicorn.workers.gthread psycopg
     # psycopg finds libpq and libc in the list that ldconfig prints.
     mkdir sbin
     printf '#!/bin/sh\necho "%s"\n' "$(/sbin/ldconfig -p | grep -e libpq -e 'libc\.')" >sbin/ldconfig
@@ -176,7 +197,7 @@ import_as_named() {
 
 umask 022
 for name; do
-    mkdir "$root/$name"
+    mkdir -p "$root/$name"
     cd "$root/$name"
     mkdir bin etc run data
     mkdir -m 1777 tmp
@@ -188,6 +209,8 @@ for name; do
         python:*) official_python ;;
         postgres:*) official_postgres ;;
         postgres-pgbackrest:*) postgres_with_pgbackrest ;;
+        postgres-patroni:*) postgres_with_patroni ;;
+        quay.io/coreos/etcd:*) official_etcd ;;
         *) "$name" ;;
     esac
 done

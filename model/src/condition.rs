@@ -280,12 +280,21 @@ kinds! {
     DnsRecordStale = "dns_record_stale",
     /// A node does not serve a published port, because another program of its machine uses it.
     PortTaken = "port_taken",
+    /// One node of several has a majority of the members of a replica group.
+    ReplicaGroupColocated = "replica_group_colocated",
+    /// An update, a drain or a move waits for a member of a replica group.
+    ReplicaGroupWaiting = "replica_group_waiting",
+    /// A task has not ended, although its node has sent it SIGKILL.
+    TaskUnkillable = "task_unkillable",
 }
 
 impl ConditionKind {
     /// The feature level that brought this kind. Below it the kind is not stored, as an older
     /// manager could not read it.
     pub const fn feature_level(self) -> u32 {
+        if self as u32 > Self::PortTaken as u32 {
+            return level::V0_4;
+        }
         if self as u32 > Self::VolumeDataMissing as u32 {
             return level::V0_3;
         }

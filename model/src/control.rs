@@ -17,7 +17,10 @@ mod view;
 mod watch;
 
 pub use builds::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
-pub use plan::{LabelRouteChange, LostVolume, NodeLoss, PlannedTask, ServicePlan, TaskStep};
+pub use plan::{
+    GroupLoss, LabelRouteChange, LostVolume, MemberLoss, NodeLoss, PlannedTask, ServicePlan,
+    TaskStep,
+};
 pub use progress::{
     CanaryHealth, CanaryView, Deployed, LockedStack, MemberView, NeededBind, Phase, PreviewView,
     Running, ServiceProgress, StackChange, StackSummary, StackView, TaskFailure, VersionProgress,
@@ -26,7 +29,7 @@ pub use progress::{
 pub use replacement::{HeldVolume, Pin, Replacement, Rescue};
 pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
-pub use review::{PlannedChange, Review};
+pub use review::{GroupWait, PlannedChange, Review};
 pub use view::{
     Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, RouteBackend, RouteState,
     RouteView, ServiceView, TaskExplanation,

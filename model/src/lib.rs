@@ -116,6 +116,7 @@ pub mod reference;
 pub mod registry_login;
 pub mod release;
 pub mod relocation;
+pub mod replica_group;
 pub mod request_counts;
 pub mod resources;
 mod role;

@@ -194,7 +194,14 @@ pub struct Network {
     /// Set by the store. Read it with [`Self::stack`].
     #[serde(default, with = "crate::codec::Added::<9, 632>")]
     pub stack: crate::RecordedStack,
+    /// The virtual IPs of the last removed services, oldest first, at most [`FREED_VIPS_MAX`]. Set
+    /// by the store. Clients may have cached them, so they are reused last.
+    #[serde(default, with = "crate::codec::Added::<11, 157>")]
+    pub freed_vips: Vec<Ipv4Addr>,
 }
+
+/// Maximum length of [`Network::freed_vips`].
+pub const FREED_VIPS_MAX: usize = 256;
 
 impl Network {
     /// The stack that the network belongs to.

@@ -251,6 +251,16 @@ pub struct ManagerStatus {
     pub addr: SocketAddr,
 }
 
+/// The nodes among `nodes` that a name means. A machine that has left and joined again has two
+/// records with the same name, and the name then means the one that is not down.
+pub fn named<'a>(nodes: impl Iterator<Item = &'a Node>, name: &str) -> Vec<&'a Node> {
+    let mut named = Vec::from_iter(nodes.filter(|node| node.display_name() == name));
+    if named.iter().filter(|node| !node.is_down()).count() == 1 {
+        named.retain(|node| !node.is_down());
+    }
+    named
+}
+
 /// A machine of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
@@ -284,6 +294,10 @@ pub struct Node {
     /// When the node's drain began. Read it with [`Self::drain`].
     #[serde(default, with = "crate::codec::Added::<11, 6>")]
     pub drained_at: Option<Timestamp>,
+    /// The node answers the managers, but other nodes can't reach its containers through the mesh.
+    /// Set by the leader.
+    #[serde(default, with = "crate::codec::Added::<11, 158>")]
+    pub is_unreachable: bool,
 }
 
 impl Node {

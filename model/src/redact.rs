@@ -202,6 +202,7 @@ impl Redact for ServiceSpec {
             rollback: self.rollback,
             has_rollback: self.has_rollback,
             together: self.together,
+            replica_group: self.replica_group,
             drain_timeout_ms: self.drain_timeout_ms,
             endpoint: self.endpoint,
             on_partition: self.on_partition,

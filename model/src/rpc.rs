@@ -113,6 +113,11 @@ pub enum Method {
     Relocate = 182,
     /// The node's records of failed requests ([`crate::failed_requests::ReadFailedRequests`]).
     FailedRequests = 113,
+    /// [`Self::NetFeed`] through a manager that does not lead, for a node that can't reach the
+    /// leader.
+    RelayedNetFeed = 190,
+    /// That manager's call to the leader. Its first frame is the id of the node.
+    ForwardedNetFeed = 191,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -133,7 +138,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 52] = [
+    pub const ALL: [Self; 54] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -143,6 +148,8 @@ impl Method {
         Self::Relocate,
         Self::Leave,
         Self::NetFeed,
+        Self::RelayedNetFeed,
+        Self::ForwardedNetFeed,
         Self::ProlongLease,
         Self::Attach,
         Self::RaftAppend,
@@ -199,6 +206,7 @@ impl Method {
             Self::AdmitMachine | Self::Boot | Self::Relocate => Access::Certificate,
             Self::Leave
             | Self::NetFeed
+            | Self::RelayedNetFeed
             | Self::ProlongLease
             | Self::Attach
             | Self::Images
@@ -218,6 +226,7 @@ impl Method {
             | Self::Control
             | Self::ControlWatch
             | Self::ControlForward
+            | Self::ForwardedNetFeed
             | Self::TaskLogs
             | Self::Events
             | Self::Audit

@@ -87,6 +87,8 @@ pub struct ServiceSpec {
     /// [`crate::Service::drain_timeout`].
     #[serde(default, with = "crate::codec::Setting::<9, 222>")]
     pub drain_timeout_ms: Option<u64>,
+    #[serde(default, with = "crate::codec::Setting::<11, 150>")]
+    pub replica_group: crate::replica_group::Membership,
 }
 
 /// The optional sections of Docker's spec that the user did not send. This changes nothing about
@@ -581,6 +583,11 @@ impl RestartPolicy {
 }
 
 impl ContainerSpec {
+    /// The time between the stop signal and SIGKILL.
+    pub fn stop_grace_period(&self) -> Duration {
+        self.stop_grace_period_ns.map_or(Duration::from_secs(10), Duration::from_nanos)
+    }
+
     /// Returns the container's own image, and then the images that it mounts.
     pub fn images(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.image).chain(self.image_mounts.iter().map(|mount| &mount.image))

@@ -327,6 +327,10 @@ pub struct TaskStatus {
     /// For how long the task has served. Only a task with [`Task::proof_times`] reports it.
     #[serde(default, with = "Added::<11, 1>")]
     pub proof: Proof,
+    /// The node has sent SIGKILL, and the container has not ended. Its processes run no code of
+    /// their own any more, but a write that is stuck in the kernel may still complete.
+    #[serde(default, with = "Added::<11, 159>")]
+    pub is_unkillable: bool,
 }
 
 /// Maximum length of [`TaskStatus::nested_volumes`].
@@ -359,6 +363,12 @@ impl TaskStatus {
     /// still starting.
     pub fn has_had_no_fault(&self) -> bool {
         !self.has_flapped() && !self.exits.iter().any(ExitRecord::is_crash)
+    }
+
+    /// Whether the task does not serve, and the last [`EXITS_KEPT_MAX`] of its containers have all
+    /// crashed.
+    pub fn only_crashes(&self) -> bool {
+        !self.ready && self.exits.iter().filter(|exit| exit.is_crash()).count() == EXITS_KEPT_MAX
     }
 
     /// Whether the container has left the rotation before. If so, its monitor window is over,

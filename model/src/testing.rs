@@ -60,6 +60,7 @@ pub fn node(id: NodeId) -> Node {
         logs_replaced_at: Vec::new(),
         other_machines: Vec::new(),
         drained_at: None,
+        is_unreachable: false,
         data: Default::default(),
     }
 }

@@ -66,6 +66,8 @@ pub struct Cluster {
     pub(crate) volumes: Volumes,
     paths: Vec<Arc<HostPath>>,
     failures: BTreeMap<(ServiceId, NodeId), Vec<Timestamp>>,
+    /// The nodes that other nodes can't reach through the mesh.
+    unreachable: BTreeSet<NodeId>,
     eligibility: EligibilityCache,
     /// The memory that a pass of placement may hand out. Unlike the other fields it does not follow
     /// the store: the caller sets it before each pass.
@@ -101,6 +103,15 @@ impl Cluster {
             && let Some(node_id) = task.node_id
         {
             self.record_failure(task.service_id, node_id, task.status.at);
+        }
+        // A task that was stopped in a crash loop must not get the same node again.
+        if let Some(node_id) = task.node_id.filter(|_| task.desired == TaskState::Shutdown)
+            && task.status.only_crashes()
+        {
+            for (nth, _) in (0..).zip(&task.status.exits) {
+                let at = task.meta.updated_at.plus(Duration::from_nanos(nth));
+                self.record_failure(task.service_id, node_id, at);
+            }
         }
         // A task of a global service has its node before it is assigned. It counts for that node
         // only once it is assigned.
@@ -323,6 +334,11 @@ impl Cluster {
         self.eligibility.bits(placement, nodes)
     }
 
+    /// Whether the task would be of no use on the node, because other nodes could not reach it.
+    pub fn is_unreachable(&self, request: &TaskRequest, node_id: NodeId) -> bool {
+        request.networked && self.unreachable.contains(&node_id)
+    }
+
     /// Nodes on which the service failed too often lately.
     pub(crate) fn failing_nodes(&self, service_id: ServiceId, now: Timestamp) -> BTreeSet<NodeId> {
         self.failure_range(service_id)
@@ -432,6 +448,10 @@ impl Cluster {
         let entry = &mut self.nodes[index as usize];
         self.ready -= usize::from(entry.takes_tasks());
         entry.set_node(node);
+        match node.is_some_and(|node| node.is_unreachable) {
+            true => self.unreachable.insert(entry.id),
+            false => self.unreachable.remove(&entry.id),
+        };
         self.ready += usize::from(entry.takes_tasks());
         self.eligibility.node_changed(index, node);
         self.epoch += 1;

@@ -137,6 +137,7 @@ fn place_group(
         return;
     };
     let scope = Scope {
+        first,
         service_id: first.service_id,
         eligible: cluster.eligible(&first.spec.placement),
         failing: cluster.failing_nodes(first.service_id, now),
@@ -169,12 +170,14 @@ fn place_group(
 fn place_followed(
     cluster: &mut Cluster,
     group: &[&TaskRequest],
-    scope: &Scope,
+    scope: &Scope<'_>,
     placements: &mut Vec<(TaskId, NodeId)>,
 ) {
     for request in group.iter().filter(|request| request.is_followed) {
         let has_disk = |id| cluster.node_by_id(id).is_some_and(|it| it.1.disk_shortage().is_none());
-        let is_sound = |id: &NodeId| has_disk(*id) && !scope.failing.contains(id);
+        let is_sound = |id: &NodeId| {
+            has_disk(*id) && !scope.failing.contains(id) && !cluster.is_unreachable(request, *id)
+        };
         if let Some(node_id) = request.last_node.filter(is_sound) {
             place_pinned(cluster, request, &[node_id], placements);
         }
@@ -208,6 +211,7 @@ fn place_pinned(
         let (index, node) = cluster.node_by_id(node_id)?;
         let candidate = cluster.candidate(request.service_id, index);
         filters.admits(candidate).then_some((
+            cluster.is_unreachable(request, node_id),
             filters.affinity.rank(candidate),
             cluster.memory.lack(request.service_id, node_id),
             candidate.service_tasks,
@@ -260,7 +264,8 @@ fn refuse_pinned(cluster: &Cluster, request: &TaskRequest, node_id: NodeId) -> V
 }
 
 /// Data shared by all tasks of a group.
-struct Scope {
+struct Scope<'a> {
+    first: &'a TaskRequest,
     service_id: ServiceId,
     eligible: NodeBits,
     failing: BTreeSet<NodeId>,
@@ -274,7 +279,7 @@ struct Scope {
 fn walk(
     cluster: &mut Cluster,
     group: &[&TaskRequest],
-    scope: &Scope,
+    scope: &Scope<'_>,
     placements: &mut Vec<(TaskId, NodeId)>,
 ) -> usize {
     let Some(first) = group.first() else {
@@ -289,6 +294,7 @@ fn walk(
         let accept = |cluster: &Cluster, index: u32| {
             let candidate = cluster.candidate(request.service_id, index);
             candidate.service_tasks == 0
+                && !cluster.is_unreachable(request, candidate.node.id)
                 && !scope.failing.contains(&candidate.node.id)
                 && cluster.memory.lack(request.service_id, candidate.node.id) == 0
                 && filters.room(candidate)
@@ -308,7 +314,7 @@ fn walk(
 fn rank(
     cluster: &mut Cluster,
     group: &[&TaskRequest],
-    scope: &Scope,
+    scope: &Scope<'_>,
     placements: &mut Vec<(TaskId, NodeId)>,
 ) {
     let Some(&first) = group.first() else {
@@ -333,7 +339,7 @@ fn ranked(
     cluster: &Cluster,
     request: &TaskRequest,
     filters: &Filters<'_>,
-    scope: &Scope,
+    scope: &Scope<'_>,
 ) -> Ranking {
     let mut ranking = Ranking::new(&request.spec.placement.spread);
     let service_use = cluster.service_use(request.service_id);
@@ -362,7 +368,7 @@ fn ranked(
     ranking
 }
 
-impl Scope {
+impl Scope<'_> {
     fn rank(
         &self,
         cluster: &Cluster,
@@ -371,6 +377,7 @@ impl Scope {
         index: u32,
     ) -> Rank {
         Rank {
+            unreachable: cluster.is_unreachable(self.first, candidate.node.id),
             failing: self.failing.contains(&candidate.node.id),
             missed: filters.affinity.rank(candidate),
             lack: cluster.memory.lack(self.service_id, candidate.node.id),

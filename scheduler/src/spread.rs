@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 /// The rank of a node for one service; the smallest comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
+    /// Whether other nodes could not reach the task there.
+    pub(crate) unreachable: bool,
     /// Whether the service's tasks have failed too often on the node lately.
     pub(crate) failing: bool,
     /// How badly the node misses the preferences of `--near` and `--apart`.
@@ -142,6 +144,7 @@ mod tests {
     #[test]
     fn ranks_order_by_failing_then_service_then_load_then_id() {
         let rank = |failing, service_tasks, tasks, id| Rank {
+            unreachable: false,
             failing,
             missed: 0,
             lack: 0,

@@ -207,6 +207,9 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("rsync", "rsync"),
     ("mosquitto-clients", "mosquitto_pub"),
     ("dpkg-dev", "dpkg-scanpackages"),
+    ("patroni", "patroni"),
+    ("python3-etcd", "/usr/share/doc/python3-etcd"),
+    ("etcd-client", "etcdctl"),
 ];
 /// What installs the libraries of `clients`.
 const CLIENT_PACKAGES: &[(&str, &str)] = &[VIRTUALENV_PACKAGE, ("npm", "npm")];

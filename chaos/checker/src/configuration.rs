@@ -3,6 +3,7 @@
 use crate::container::{self, STOP_GRACE_S};
 use shoal_guarantees::{Behavior, FailureAction, Mode, Order, Version};
 use shoal_model::probe::Probe;
+use shoal_model::replica_group::Membership;
 use shoal_model::route::{RouteOptions, RouteSpec, RouteTls};
 use shoal_model::spec::{self, Job, OnPartition, RestartCondition, UpdateConfig, UpdateOrder};
 use shoal_model::{ServiceMode, ServiceSpec, testing};
@@ -36,6 +37,9 @@ pub struct Configuration {
     /// The service has a readiness probe. One with a volume has it anyway, because the port of its
     /// route is not awaited.
     pub has_probe: bool,
+    /// The service has `--replica-group off`, and is still held to the guarantee for groups. The
+    /// checker's own tests need a counterexample.
+    pub is_ungrouped: bool,
 }
 
 impl Configuration {
@@ -49,6 +53,7 @@ impl Configuration {
         has_delay: false,
         failure_action: FailureAction::Rollback,
         has_probe: false,
+        is_ungrouped: false,
     };
 
     /// The configurations that are searched exhaustively, the smallest first. All have two workers.
@@ -70,6 +75,16 @@ impl Configuration {
         all
     }
 
+    /// A replica group with a member on each of three workers, and one that has only two workers.
+    pub fn groups() -> [Self; 2] {
+        [3, 2].map(|workers| Self {
+            mode: Mode::Replicated(3),
+            has_volume: true,
+            workers,
+            ..Self::PLAIN
+        })
+    }
+
     /// The configuration that is displayed or listed as `name`.
     pub fn named(name: &str) -> Option<Self> {
         let mut it = Self { order: Order::StartFirst, ..Self::PLAIN };
@@ -83,6 +98,7 @@ impl Configuration {
                 ("volume", "") => it.has_volume = true,
                 ("delay", "") => it.has_delay = true,
                 ("probe", "") => it.has_probe = true,
+                ("ungrouped", "") => it.is_ungrouped = true,
                 ("pause", "") => it.failure_action = FailureAction::Pause,
                 ("workers", count) => {
                     it.workers = count.parse().ok().filter(|n| (1..10).contains(n))?
@@ -128,6 +144,9 @@ impl Configuration {
         let container = &mut spec.task.container;
         container.image = container::image(Version { number: 1, behavior: Behavior::Good });
         container.stop_grace_period_ns = Some(STOP_GRACE_S * SECOND_NS);
+        if self.is_ungrouped {
+            spec.replica_group = Membership::Off;
+        }
         spec.on_partition = self.is_fenced.then_some(OnPartition::Stop);
         spec.mode = match self.mode {
             Mode::Replicated(replicas) => ServiceMode::Replicated { replicas },
@@ -200,6 +219,9 @@ impl Configuration {
         if self.has_volume {
             flags += &format!(" --mount 'source={},target=/data'", self.volume());
         }
+        if self.is_ungrouped {
+            flags += " --replica-group off";
+        }
         if self.is_probed() {
             flags += " --readiness tcp:80";
         }
@@ -225,6 +247,7 @@ impl fmt::Display for Configuration {
             (self.is_fenced, "fenced".to_owned()),
             (self.has_volume, "volume".to_owned()),
             (self.has_probe, "probe".to_owned()),
+            (self.is_ungrouped, "ungrouped".to_owned()),
             (self.has_delay, "delay".to_owned()),
             (self.failure_action == FailureAction::Pause, "pause".to_owned()),
             (self.parallelism != 1, format!("parallelism={}", self.parallelism)),

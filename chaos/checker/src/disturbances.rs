@@ -11,7 +11,7 @@ use shoal_model::control::Steering;
 use shoal_model::control::request::{SteerService, UpdateNode, UpdateService};
 use shoal_model::session::HELD_LEASE;
 use shoal_model::{
-    Availability, Cluster, ClusterSpec, NodeSpec, NodeState, ServiceMode, ServiceSpec,
+    Availability, Cluster, ClusterSpec, Node, NodeSpec, NodeState, ServiceMode, ServiceSpec,
 };
 use shoal_rules::{Failure, requests};
 use std::rc::Rc;
@@ -77,6 +77,11 @@ impl World {
                 continue;
             }
             all.extend((!worker.is_cut_off).then_some(Fault::Cut(index)));
+            // Only a task that starts beside another depends on the mark.
+            let may_break = self.leader.is_some()
+                && self.service().starts_first()
+                && node.is_some_and(|node| !node.is_unreachable);
+            all.extend(may_break.then_some(Fault::BreakMesh(index)));
             all.extend((worker.daemon != Daemon::Off).then_some(Fault::PowerOff(index)));
             all.extend((worker.daemon == Daemon::Running).then_some(Fault::KillDaemon(index)));
             if self.has_session(index) && worker.late_report.is_none() {
@@ -96,6 +101,8 @@ impl World {
         let mut all = Vec::from_iter(self.leader.is_none().then_some(Recovery::Elect));
         for (index, worker) in self.workers.iter().enumerate() {
             all.extend(worker.is_cut_off.then_some(Recovery::Heal(index)));
+            let may_repair = self.leader.is_some() && self.is_unreachable(worker);
+            all.extend(may_repair.then_some(Recovery::RepairMesh(index)));
             all.extend((worker.daemon != Daemon::Running).then_some(Recovery::StartDaemon(index)));
             all.extend(worker.late_report.as_ref().map(|_| Recovery::DeliverReport(index)));
         }
@@ -199,6 +206,7 @@ impl World {
             Fault::DelayReport(index) => {
                 return self.worker_mut(index).late_report = Some(Rc::new(self.batch(index)));
             }
+            Fault::BreakMesh(index) => return self.mark(index, true),
             Fault::DelayPlan => {
                 if let Some(leader) = &mut self.leader {
                     leader
@@ -224,12 +232,19 @@ impl World {
         self.worker_mut(index).end_daemon(daemon);
     }
 
+    fn mark(&mut self, index: usize, is_unreachable: bool) {
+        let node = self.store.node(self.workers[index].id).expect("the node is a member");
+        let node = Node { is_unreachable, ..Node::clone(node) };
+        self.commit(vec![StoreAction::Update(Object::Node(Box::new(node)))]);
+    }
+
     /// Ends a fault. A worker calls the leader in the same step: the leader can't tell a worker
     /// that has recovered and not called yet from one that recovers later.
     pub(crate) fn recover(&mut self, recovery: Recovery, violations: &mut Vec<Violation>) {
         let time = self.time();
         let index = match recovery {
             Recovery::Elect => return self.elect(),
+            Recovery::RepairMesh(index) => return self.mark(index, false),
             Recovery::DeliverReport(index) => {
                 let batch = self.worker_mut(index).late_report.take();
                 return self

@@ -227,7 +227,17 @@ impl Fingerprint<'_> {
             .map(|it| it.started_at);
         let has_ended = status.state.is_terminal();
         self.add(began.map(|at| (meta.created_at >= at, has_ended && meta.updated_at >= at)));
-        if status.ready && *desired == TaskState::Running && proof_times.is_none() {
+        // A member of a replica group is available only some time after each restart.
+        let is_member = self.world.configuration.has_volume
+            && self.world.store.replica_group(self.world.service()).is_some();
+        if is_member && may_run && !status.ready {
+            self.add(began.map(|at| meta.updated_at <= at));
+        }
+        let has_restarted = status.restarts > 0 || !status.has_had_no_fault();
+        if status.ready
+            && *desired == TaskState::Running
+            && (proof_times.is_none() || (is_member && has_restarted))
+        {
             self.add(self.age(meta.updated_at).min(MONITOR_S));
         }
         match task.unexpired_fence() {
@@ -270,6 +280,7 @@ impl Fingerprint<'_> {
             nested_volumes: _,
             awaits_port,
             listening_ports: _,
+            is_unkillable: _,
             anonymous_volumes: _,
             memory_kill: _,
             proof,
@@ -289,8 +300,13 @@ impl Fingerprint<'_> {
         let world = self.world;
         let node = world.store.node(worker.id);
         self.add(node.map(|node| {
-            let Node { spec, status, hold_until, .. } = &**node;
-            (discriminant(&status.state), discriminant(&spec.availability), hold_until.is_some())
+            let Node { spec, status, hold_until, is_unreachable, .. } = &**node;
+            (
+                discriminant(&status.state),
+                discriminant(&spec.availability),
+                hold_until.is_some(),
+                is_unreachable,
+            )
         }));
         let here = || self.tasks.iter().filter(|task| task.node_id == Some(worker.id));
         let has_standby = |task: &&Task| {

@@ -113,6 +113,7 @@ fn fault(fault: Fault) -> String {
         Fault::DelayReport(index) => format!("# the next report of {} is delayed", worker(index)),
         Fault::DelayPlan => "# the orchestrator decides, and its entry is delayed".to_owned(),
         Fault::Cut(index) => format!("shoal playground cut {}", worker(index)),
+        Fault::BreakMesh(index) => format!("# drop UDP port 4789 on {}", worker(index)),
         Fault::PowerOff(index) => format!("shoal playground kill {}", worker(index)),
         Fault::KillDaemon(index) => format!("# send SIGKILL to the daemon of {}", worker(index)),
         Fault::StopDaemon(index) => format!("# send SIGTERM to the daemon of {}", worker(index)),
@@ -125,6 +126,7 @@ fn recovery(before: &World, recovery: Recovery) -> String {
         Recovery::DeliverReport(index) => {
             format!("# the delayed report of {} arrives", worker(index))
         }
+        Recovery::RepairMesh(index) => format!("# allow UDP port 4789 on {}", worker(index)),
         Recovery::Heal(index) => format!("shoal playground heal {}", worker(index)),
         Recovery::StartDaemon(index) if before.workers[index].daemon == Daemon::Off => {
             format!("shoal playground start {}", worker(index))

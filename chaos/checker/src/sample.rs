@@ -97,5 +97,6 @@ fn draw(random: &mut StdRng) -> Configuration {
             FailureAction::Rollback
         },
         has_probe: random.random_ratio(1, 3),
+        is_ungrouped: false,
     }
 }

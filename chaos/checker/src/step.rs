@@ -54,6 +54,8 @@ pub(crate) enum Fault {
     PowerOff(usize),
     KillDaemon(usize),
     StopDaemon(usize),
+    /// The leader marks the worker as unreachable at once.
+    BreakMesh(usize),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +63,7 @@ pub(crate) enum Recovery {
     Elect,
     DeliverReport(usize),
     Heal(usize),
+    RepairMesh(usize),
     /// The daemon starts, after a boot if the machine was off.
     StartDaemon(usize),
 }
@@ -87,6 +90,7 @@ impl Step {
                 Fault::DelayReport(_) => Disturbance::LateReport,
                 Fault::DelayPlan => Disturbance::LatePlan,
                 Fault::Cut(_) => Disturbance::Partition,
+                Fault::BreakMesh(_) => Disturbance::BrokenMesh,
                 Fault::PowerOff(_) => Disturbance::Reboot,
                 Fault::KillDaemon(_) | Fault::StopDaemon(_) => Disturbance::DaemonRestart,
             },

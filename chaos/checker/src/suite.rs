@@ -47,13 +47,14 @@ pub const fn triples(node_outages: usize) -> Bounds {
 
 /// The jobs of `cargo xtask model-check`, which take under 30 minutes on two cores.
 ///
-/// Every configuration gets all pairs, and all triples without a node outage. One outage in a
-/// triple makes a million states or more, so only the smallest configurations get those. The rest
-/// is left to the random runs. Where the order must make no difference, only start-first gets
-/// triples.
+/// Every configuration gets all pairs. Those with two slots at most get all triples without a node
+/// outage. One outage in a triple makes a million states or more, so only the smallest
+/// configurations get those. The rest is left to the random runs. Where the order must make no
+/// difference, only start-first gets triples.
 pub fn full_check() -> Vec<Job> {
     let all = Configuration::exhaustive();
     let mut jobs = Vec::from_iter(all.iter().map(|it| Job::Search(*it, pairs(1))));
+    jobs.extend(Configuration::groups().map(|it| Job::Search(it, pairs(1))));
     let firsts = (0..SAMPLES).step_by(SAMPLES_PER_JOB as usize);
     jobs.extend(firsts.map(|first| Job::Sample(first..first + SAMPLES_PER_JOB)));
     let distinct =

@@ -26,14 +26,15 @@ fn check(jobs: Vec<Job>) {
 
 #[test]
 fn a_search_reports_only_the_smallest_causes() {
-    let outcome = search(named("3/volume"), &Bounds::Only(vec![Drain, LeaderChange]), None);
+    let outcome =
+        search(named("3/volume/ungrouped"), &Bounds::Only(vec![Drain, LeaderChange]), None);
     assert!(outcome.is_exhausted);
     assert_eq!(outcome.findings, [finding(Guarantee::GroupKeepsQuorum, &[Drain])]);
 }
 
 #[test]
 fn a_new_counterexample_and_a_listed_one_that_is_gone_both_differ_from_the_list() {
-    let (configuration, bounds) = (named("3/volume"), Bounds::Only(vec![Drain]));
+    let (configuration, bounds) = (named("3/volume/ungrouped"), Bounds::Only(vec![Drain]));
     let outcome = search(configuration, &bounds, None);
     let kinds = |listed: &[Finding]| {
         let listed = Vec::from_iter(listed.iter().map(|row| (configuration, row.clone())));
@@ -50,7 +51,7 @@ fn a_new_counterexample_and_a_listed_one_that_is_gone_both_differ_from_the_list(
 #[test]
 fn a_counterexample_has_the_commands_that_repeat_it() {
     let found = finding(Guarantee::GroupKeepsQuorum, &[Drain]);
-    let text = counterexample(named("3/volume"), &found).unwrap();
+    let text = counterexample(named("3/volume/ungrouped"), &found).unwrap();
     let commands =
         Vec::from_iter(text.lines().filter_map(|line| Some(line.split_once(" s $ ")?.1)));
     assert_eq!(commands, ["shoal node drain --detach --force worker1"]);
@@ -67,8 +68,8 @@ fn every_listed_configuration_exists() {
 mod ci {
     use super::{Bounds, Configuration, Disturbance, Job, check, named, pairs};
     use Disturbance::{
-        CrashingUpdate, DaemonRestart, Drain, GoodUpdate, LatePlan, LateReport, LeaderChange,
-        NodeRemoval, Partition, ScaleDown, SlowerHeartbeats, UnreadyUpdate,
+        BrokenMesh, CrashingUpdate, DaemonRestart, Drain, GoodUpdate, LatePlan, LateReport,
+        LeaderChange, NodeRemoval, Partition, ScaleDown, SlowerHeartbeats, UnreadyUpdate,
     };
 
     fn only(name: &str, disturbances: &[Disturbance]) -> Job {
@@ -109,6 +110,10 @@ mod ci {
             only("1/fenced", &[SlowerHeartbeats, LeaderChange, Partition]),
             only("1/fenced", &[LatePlan, Partition]),
             only("global/volume", &[GoodUpdate, Partition]),
+            only("3/volume", &[Drain, Drain]),
+            only("3/volume/workers=3", &[CrashingUpdate, Drain]),
+            only("3/volume/workers=3", &[GoodUpdate, NodeRemoval]),
+            only("start-first/1", &[GoodUpdate, BrokenMesh]),
         ]);
     }
 

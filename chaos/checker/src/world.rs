@@ -71,7 +71,12 @@ impl World {
 
     /// Whether every fault has ended.
     pub(crate) fn is_healed(&self) -> bool {
-        self.leader.is_some() && !self.workers.iter().any(|worker| worker.has_fault())
+        self.leader.is_some()
+            && !self.workers.iter().any(|it| it.has_fault() || self.is_unreachable(it))
+    }
+
+    pub(crate) fn is_unreachable(&self, worker: &Worker) -> bool {
+        self.store.node(worker.id).is_some_and(|node| node.is_unreachable)
     }
 
     /// Begins a term, whose leader knows only the store.
@@ -237,6 +242,7 @@ impl World {
             },
             is_eligible: node.is_some_and(|node| node.spec.availability == Availability::Active),
             is_declared_down: node.is_none_or(|node| node.is_down()),
+            is_unreachable: self.is_unreachable(worker),
             is_drain_overdue: node.and_then(|node| node.drain()).is_some_and(|drain| {
                 // Entries add nanoseconds to the clock.
                 let age = self.time().wall().since(drain.began_at) + Duration::from_millis(1);

@@ -37,11 +37,13 @@ pub enum Disturbance {
     Reboot,
     /// A node's daemon is stopped or killed, and started again some time later.
     DaemonRestart,
+    /// A node answers the managers, but other nodes can't reach its tasks for some time.
+    BrokenMesh,
 }
 
 impl Disturbance {
     /// Every kind, the operations first.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::GoodUpdate,
         Self::CrashingUpdate,
         Self::UnreadyUpdate,
@@ -59,6 +61,7 @@ impl Disturbance {
         Self::Partition,
         Self::Reboot,
         Self::DaemonRestart,
+        Self::BrokenMesh,
     ];
 
     /// Whether this is a fault, and not an operation of the user.

@@ -16,6 +16,7 @@ pub enum Guarantee {
     PlannedWorkKeepsCapacity,
     BadVersionSparesLastGoodTask,
     GroupKeepsQuorum,
+    ReachableTaskStays,
     ReportedOutcomeIsTrue,
     EmptySlotIsFilled,
     FailoverRestoresCapacity,
@@ -26,7 +27,7 @@ pub enum Guarantee {
 
 impl Guarantee {
     /// Every guarantee, in the order of the book.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::FencedSlotRunsOnce,
         Self::VolumeHasOneWriter,
         Self::JobRunsAtMostOnce,
@@ -38,6 +39,7 @@ impl Guarantee {
         Self::PlannedWorkKeepsCapacity,
         Self::BadVersionSparesLastGoodTask,
         Self::GroupKeepsQuorum,
+        Self::ReachableTaskStays,
         Self::ReportedOutcomeIsTrue,
         Self::EmptySlotIsFilled,
         Self::FailoverRestoresCapacity,

@@ -38,6 +38,11 @@ pub(crate) struct ProcessHistory {
     pub(crate) was_evicted: bool,
     /// It has served and no longer does, but the managers still have it in rotation.
     pub(crate) is_failure_unseen: bool,
+    /// It has served on a node that was not known to be unreachable.
+    pub(crate) was_reachable: bool,
+    /// It left rotation on a reachable node, and only tasks that were never reachable stayed in its
+    /// slot.
+    pub(crate) left_for_unreachable: bool,
 }
 
 /// Whether a process gets new connections, or why it no longer does.
@@ -91,6 +96,9 @@ pub(crate) struct ServiceHistory {
     untried_fallback: Option<u64>,
     /// A bad version has run since an update was last complete. A pause leaves its tasks in place.
     pub(crate) has_run_bad_version: bool,
+    /// The slots and nodes of a group's members that have died with their node, while the managers
+    /// can't know that yet.
+    unnoticed_members: Vec<(u64, u64)>,
     /// How often the program of a job has started, up to two.
     pub(crate) job_runs: u64,
 }
@@ -136,6 +144,7 @@ impl History {
     pub(crate) fn record<'a>(&mut self, seen: &'a Observation) -> Vec<Stop<'a>> {
         self.note_spec(seen);
         self.note_losses(seen);
+        self.note_unnoticed_members(seen);
         let mut stops = Vec::new();
         let mut processes = Vec::with_capacity(seen.processes.len());
         for process in &seen.processes {
@@ -143,7 +152,12 @@ impl History {
             if known.is_none() && seen.service.mode == Mode::Job {
                 self.service.job_runs = (self.service.job_runs + 1).min(2);
             }
-            let mut history = updated(known, process, seen, self.service.peak_capacity);
+            let mut history = updated(known, process, seen, &self.service);
+            if process.is_in_rotation {
+                history.left_for_unreachable = false;
+            } else if known.is_some_and(|it| it.rotation == Rotation::In) {
+                history.left_for_unreachable = self.has_only_unreachable_peers(seen, process);
+            }
             // The managers rely on a task until they hear that it has failed.
             for (other, _) in self.processes.iter().filter(|(_, its)| its.is_failure_unseen) {
                 if other.slot == process.slot && other.task != process.task {
@@ -167,6 +181,33 @@ impl History {
         self.note_capacity(seen);
         self.previous = Some(seen.service);
         stops
+    }
+
+    fn note_unnoticed_members(&mut self, seen: &Observation) {
+        let members = self.processes.iter().map(|(process, _)| process);
+        let cut_off = members
+            .filter(|it| seen.service.is_group() && it.is_in_rotation && !seen.is_connected(it));
+        let unnoticed = &mut self.service.unnoticed_members;
+        unnoticed.extend(cut_off.map(|it| (it.slot, it.node)));
+        unnoticed.retain(|(slot, node)| {
+            seen.processes.iter().all(|it| it.slot != *slot)
+                && seen.nodes.iter().any(|it| it.number == *node && !it.is_declared_down)
+        });
+        unnoticed.sort_unstable();
+        unnoticed.dedup();
+    }
+
+    fn has_only_unreachable_peers(&self, seen: &Observation, process: &Process) -> bool {
+        let is_unreachable =
+            |it: &Process| seen.node_of(it).is_some_and(|node| node.is_unreachable);
+        let peers = seen.processes.iter().filter(|it| it.slot == process.slot && it.is_in_rotation);
+        let mut peers = peers.peekable();
+        process.serves()
+            && !is_unreachable(process)
+            && !seen.is_declared_down(process)
+            && peers.peek().is_some()
+            && peers
+                .all(|it| is_unreachable(it) && self.of(it).is_none_or(|its| !its.was_reachable))
     }
 
     fn note_spec(&mut self, seen: &Observation) {
@@ -320,7 +361,7 @@ fn updated(
     known: Option<ProcessHistory>,
     process: &Process,
     seen: &Observation,
-    peak_capacity: u64,
+    service: &ServiceHistory,
 ) -> ProcessHistory {
     let mut history = known.unwrap_or(ProcessHistory {
         phase: process.phase,
@@ -336,9 +377,13 @@ fn updated(
         left_paused: false,
         was_evicted: false,
         is_failure_unseen: false,
+        was_reachable: false,
+        left_for_unreachable: false,
     });
     let is_down = seen.is_declared_down(process);
     history.phase = process.phase;
+    history.was_reachable |=
+        process.serves() && seen.node_of(process).is_some_and(|node| !node.is_unreachable);
     history.is_failure_unseen &= process.is_in_rotation && !process.serves();
     if process.is_in_rotation {
         history.rotation = Rotation::In;
@@ -348,13 +393,13 @@ fn updated(
     } else if history.rotation == Rotation::In {
         history.left_for = (!is_down).then_some(seen.service.version.behavior);
         history.left_paused = seen.service.rollout.is_paused();
-        history.could_be_spared = seen.can_spare_a_task(peak_capacity);
+        history.could_be_spared = seen.can_spare_a_task(service.peak_capacity);
         history.rotation = if is_down { Rotation::GivenUp } else { Rotation::Left };
         let budget = seen.service.parallelism;
-        history.exceeds_budget = seen.service.is_group()
-            && !is_down
-            && budget > 0
-            && seen.slots_with(|other| other.is_in_rotation) + budget < seen.wanted();
+        let available =
+            seen.slots_with(|other| other.is_in_rotation) + service.unnoticed_members.len() as u64;
+        history.exceeds_budget =
+            seen.service.is_group() && !is_down && budget > 0 && available + budget < seen.wanted();
     }
     if history.rotation == Rotation::Left && process.phase == Phase::Starting {
         history.rotation = Rotation::Never;

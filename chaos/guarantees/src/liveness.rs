@@ -40,8 +40,13 @@ pub(crate) fn replicas_converge(seen: &Observation, history: &History) -> Option
     if keeps_bad_version(seen, history) || seen.service.mode == Mode::Job {
         return None;
     }
+    // A drain waits for as long as a group lacks as many members as its budget allows.
+    let is_held = seen.service.is_group()
+        && seen.service.parallelism > 0
+        && seen.slots_with(Process::serves) + seen.service.parallelism <= seen.wanted();
     let is_stray = |process: &&Process| {
-        !process.serves() || !seen.node_of(process).is_some_and(|node| node.is_eligible)
+        !process.serves()
+            || !(is_held || seen.node_of(process).is_some_and(|node| node.is_eligible))
     };
     if let Some(process) = seen.processes.iter().find(is_stray) {
         return Some(format!("{process} still runs, and does not serve on an eligible node"));

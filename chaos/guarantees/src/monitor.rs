@@ -135,6 +135,7 @@ impl Monitor {
             (Guarantee::PlannedWorkKeepsCapacity, safety::planned_work_keeps_capacity(seen, stop)),
             (Guarantee::BadVersionSparesLastGoodTask, last_good),
             (Guarantee::GroupKeepsQuorum, safety::group_keeps_quorum(stop)),
+            (Guarantee::ReachableTaskStays, safety::reachable_task_stays(stop)),
         ])
     }
 

@@ -108,6 +108,8 @@ pub struct Node {
     pub is_declared_down: bool,
     /// The timeout of the node's drain has passed, and a fault may be the reason.
     pub is_drain_overdue: bool,
+    /// The managers know that other nodes can't reach the node's tasks through the mesh.
+    pub is_unreachable: bool,
 }
 
 /// Which faults a node has. A missing leader is no fault of the node.

@@ -107,6 +107,11 @@ pub(crate) fn group_keeps_quorum(stop: &Stop<'_>) -> Option<String> {
         .then(|| format!("{} is stopped while another member is unavailable", stop.process))
 }
 
+pub(crate) fn reachable_task_stays(stop: &Stop<'_>) -> Option<String> {
+    (stop.history.left_for_unreachable && !stop.history.lacks_replacement)
+        .then(|| format!("{} is stopped for a task that no other node has reached", stop.process))
+}
+
 /// Judges the moment at which an update is reported as complete.
 pub(crate) fn reported_outcome_is_true(
     seen: &Observation,
@@ -128,6 +133,12 @@ pub(crate) fn reported_outcome_is_true(
     let outdated = history.processes.iter().find(|(process, history)| {
         process.version != service.version && process.is_in_rotation && !history.was_out_of_contact
     });
+    // Nor can they know that a task which a rollback keeps is hanging, until a probe has failed.
+    let is_loss_unknown = is_loss_unknown
+        || history
+            .processes
+            .iter()
+            .any(|(it, its)| it.version == service.version && its.is_failure_unseen);
     let why = match outdated {
         Some((process, _)) => format!("{process} is still in rotation"),
         None if history.service.is_version_untried || seen.wanted() == 0 => return None,

@@ -37,6 +37,7 @@ fn first_observation() -> Observation {
         is_eligible: true,
         is_declared_down: false,
         is_drain_overdue: false,
+        is_unreachable: false,
     };
     Observation {
         now: Duration::ZERO,
@@ -82,6 +83,7 @@ fn change_cluster(seen: &mut Observation, words: &[&str]) {
         "down" => (node.contact, node.is_declared_down) = (Contact::Lost, true),
         "heal" => (node.contact, node.is_declared_down) = (Contact::Connected, false),
         "drain" => node.is_eligible = false,
+        "unreachable" => node.is_unreachable = true,
         "leader" => seen.has_leader = number > 0,
         "wait" => seen.now += Duration::from_secs(number),
         other => panic!("not a step: {other}"),
@@ -199,6 +201,10 @@ fn a_group_loses_no_second_member() {
     let group = "volume; replicas 3; serve 1.1@1; serve 2.1@2; serve 3.1@3; update 2";
     check(&format!("{group}; leave 1.1@1; stop 1.1@1"), &[]);
     check(&format!("{group}; down 3; exit 3.1@3; leave 1.1@1; stop 1.1@1"), &[G::GroupKeepsQuorum]);
+    // The managers learn of a node's death only after the node timeout.
+    let died = format!("{group}; cut 3; exit 3.1@3");
+    check(&format!("{died}; leave 1.1@1; stop 1.1@1"), &[]);
+    check(&format!("{died}; down 3; leave 1.1@1; stop 1.1@1"), &[G::GroupKeepsQuorum]);
 }
 
 #[test]
@@ -250,4 +256,12 @@ fn the_book_says_which_guarantees_hold() {
     let listed = expected::all();
     let holds = |it: G| (it.to_string(), !listed.iter().any(|row| row.guarantee == it));
     assert_eq!(Vec::from_iter(rows), G::ALL.map(holds));
+}
+
+#[test]
+fn a_reachable_task_is_not_stopped_for_one_that_was_never_reachable() {
+    let (update, end) = ("start-first; serve 1.1@1; update 2", "leave 1.1@1; stop 1.1@1");
+    check(&format!("{update}; unreachable 2; serve 1.2@2; {end}"), &[G::ReachableTaskStays]);
+    check(&format!("{update}; serve 1.2@2; unreachable 2; {end}"), &[]);
+    check(&format!("{update}; unreachable 1; unreachable 2; serve 1.2@2; {end}"), &[]);
 }

@@ -88,6 +88,7 @@ impl Contacts {
                 is_eligible: false,
                 is_declared_down: true,
                 is_drain_overdue: false,
+                is_unreachable: false,
             };
         }
         let is_declared_down = stored.is_none_or(|node| node.status.state == NodeState::Down);
@@ -100,7 +101,15 @@ impl Contacts {
             (Some(_), Some((_, contact))) => *contact,
         };
         let is_eligible = stored.is_some_and(|node| node.spec.availability == Availability::Active);
-        Node { number, contact, is_eligible, is_declared_down, is_drain_overdue: false }
+        let is_unreachable = stored.is_some_and(|node| node.is_unreachable);
+        Node {
+            number,
+            contact,
+            is_eligible,
+            is_declared_down,
+            is_drain_overdue: false,
+            is_unreachable,
+        }
     }
 }
 

@@ -75,6 +75,10 @@ impl Dice {
             stop_ms: self.pick(&[20, 100, 1_000, 3_000]),
             node_timeout_ms: self.chance(0.1).then(|| self.pick(&[8_000, 30_000])),
         };
+        if !global && self.chance(0.1) {
+            // A replica group.
+            (shape.replicas, shape.volume) = (3, true);
+        }
         if shape.awaits_answer() {
             shape.start_ms = self.pick(&[0, 300, 3_000]);
         }
@@ -85,7 +89,7 @@ impl Dice {
         let kind = self.pick(kinds);
         let hits_manager = match kind {
             FaultKind::FailedSync => true,
-            FaultKind::TaskCrash | FaultKind::TaskHang => false,
+            FaultKind::TaskCrash | FaultKind::TaskHang | FaultKind::BrokenMesh => false,
             _ => self.chance(0.35),
         };
         let managers = [NodeChoice::Leader, NodeChoice::Leader, NodeChoice::Follower];
@@ -144,7 +148,7 @@ impl Dice {
             Action::Service(_, ServiceOperation::Canary(_))
             | Action::Fault(FaultKind::TaskCrash, ..) => &[TaskStarted, TaskReady],
             Action::Fault(_, NodeChoice::Leader, _) => &[LeaderChanged],
-            Action::Fault(FaultKind::TaskHang | FaultKind::Restart, ..)
+            Action::Fault(FaultKind::TaskHang | FaultKind::Restart | FaultKind::BrokenMesh, ..)
             | Action::Fault(_, NodeChoice::Follower, _) => return None,
             Action::Fault(_, _, 3_000..) => &[NodeDown, NodeDown, NodeReady, NodeReady, TaskReady],
             _ => return None,

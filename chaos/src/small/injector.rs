@@ -91,6 +91,7 @@ impl Injector {
                 machine.engine.crash();
                 machine.overlay.crash();
             }
+            FaultKind::BrokenMesh => machine.overlay.set_broken(true),
             FaultKind::FailedSync => machine.disk.fail_next_sync(),
             FaultKind::TaskCrash => {
                 return machine.engine.fail_one(self.random.random_range(0..100)).is_some();
@@ -107,6 +108,8 @@ impl Injector {
         self.world.trace().note(format_args!("FAULT {kind:?} of node{node} ends"));
         if kind == FaultKind::FailedSync {
             self.world.machine(node).disk.heal();
+        } else if kind == FaultKind::BrokenMesh {
+            self.world.machine(node).overlay.set_broken(self.faults.has(node, &[kind]));
         } else if WITHOUT_DAEMON.contains(&kind) && !self.faults.has(node, &WITHOUT_DAEMON) {
             self.kill_daemon(node);
             self.start_daemon(node);

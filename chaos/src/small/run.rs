@@ -242,6 +242,7 @@ impl<'a> SmallRun<'a> {
             FaultKind::Kill | FaultKind::Restart | FaultKind::FailedSync => {
                 Disturbance::DaemonRestart
             }
+            FaultKind::BrokenMesh => Disturbance::BrokenMesh,
             FaultKind::PowerLoss | FaultKind::TaskCrash | FaultKind::TaskHang => {
                 Disturbance::Reboot
             }

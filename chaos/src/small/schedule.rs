@@ -247,6 +247,8 @@ listed! {
         TaskCrash,
         /// The programs on the node answer neither requests nor probes.
         TaskHang,
+        /// The node gets no answers to its probes through the mesh. Its daemon is not affected.
+        BrokenMesh,
     }
 }
 

@@ -55,6 +55,7 @@ pub(crate) const SERVICE: &[Key] = &[
     key("x-near", List(&Value), "The services that each task runs near."),
     key("x-rebalance", Words(words::<Rebalance>), "Whether tasks are levelled over the nodes."),
     key("x-rebalance-after", Value, "How long a node must be stable before tasks move to it."),
+    key("x-replica-group", Either(&[Value, Flag]), "The name of its replica group, or false."),
     key("x-routes", List(&Settings("host", route)), "Host names that lead here, with HTTPS."),
     key("x-secret-env", Either(&[Named(&Value), List(&Value)]), "Variables from secrets."),
     key("x-together", Words(words::<Together>), "With which tasks of the stack it shares a node."),

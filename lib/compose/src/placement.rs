@@ -1,4 +1,5 @@
-//! The keys `x-near`, `x-apart`, `x-together`, `x-rebalance` and `x-rebalance-after` of a service.
+//! The keys `x-near`, `x-apart`, `x-together`, `x-replica-group`, `x-rebalance` and
+//! `x-rebalance-after` of a service.
 
 use crate::error::Result;
 use crate::fields::{Fields, each};
@@ -24,6 +25,8 @@ pub(crate) fn add(
     }
     let together = service.word("x-together", &[Together::Data, Together::Stack, Together::Off]);
     to.together = together.or(to.together);
+    let group = service.with("x-replica-group", |node| Ok(node.text()?.to_owned()));
+    to.replica_group = group.or(to.replica_group.take());
     let mode = service.word("x-rebalance", &[Rebalance::Auto, Rebalance::Off]);
     to.rebalance = mode.unwrap_or(to.rebalance);
     let after = service.with("x-rebalance-after", |node| parsed(node, MILLISECONDS));

@@ -20,6 +20,12 @@
 //!   the order of `stop_order`.
 //! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a
 //!   [`Pass`].
+//! * [`replica_group`] says whether a member of a replicated database may stop, and what the loss
+//!   of a node means for its group.
+//! * [`group_waits`] finds the work that waits for such a member, and refuses work that would wait
+//!   for ever.
+//! * `proof` says for how long a new task is known to have served.
+//! * [`reachability`] says which nodes are to blame for broken paths of the mesh.
 //! * [`clones`] says which machine is a node, if several have its key.
 //! * `one_off` makes the task of `svc run`, and says when it is over.
 //! * `identities` makes, changes and expires identities and their credentials.
@@ -35,6 +41,7 @@
 //! * [`home`] says which node a task prefers for the files that are there.
 //! * [`node_loss`] names the sites and the data that the death of a node would take along.
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
+//! * [`task_data`] says whether a task has data on its node.
 //! * `platforms` plans builds in a cluster of several architectures, and says where an image can't
 //!   run.
 //! * `expansion` fills the placeholders of a spec, and `task_files` those of a task's secrets and
@@ -87,6 +94,7 @@ pub mod entrance;
 pub mod expansion;
 mod failure;
 pub mod footprint;
+pub mod group_waits;
 pub mod guards;
 pub mod home;
 pub mod host_paths;
@@ -113,8 +121,11 @@ pub mod preview;
 pub mod problems;
 pub mod progress;
 pub mod project_copies;
+mod proof;
 pub mod quorum;
+pub mod reachability;
 pub mod records;
+pub mod replica_group;
 pub mod requests;
 pub mod rollback;
 pub mod room;
@@ -125,6 +136,7 @@ mod slow_start;
 pub mod stack_removal;
 mod stop_order;
 pub mod task;
+pub mod task_data;
 pub mod task_files;
 pub mod together;
 pub mod validate;

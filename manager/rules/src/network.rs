@@ -37,6 +37,7 @@ pub fn creation(
         id,
         meta: Meta::default(),
         stack: Default::default(),
+        freed_vips: Vec::new(),
         spec: spec.clone(),
         subnets: allocator::subnets::choose(state, cluster, spec)?,
     };

@@ -2,9 +2,9 @@
 
 use super::judge::unconfirmed_failures;
 use super::orchestrator::{LeaderMemory, Proofs, missed_port, plan_service};
-use super::task::in_rotation;
+use super::task::{broken_path, in_rotation};
 use super::volumes::nested;
-use super::{IdSource, Moment, room};
+use super::{IdSource, Moment, group_waits, room};
 use shoal_model::control::{Phase, ServiceProgress, TaskFailure, VersionProgress};
 use shoal_model::ingress::TaskCounters;
 use shoal_model::netstate::STACK_LABEL;
@@ -65,6 +65,9 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
         format!("{}. `shoal svc explain {}` has the way out", found.reason(), service.spec.name)
     });
     let shortage = room::note_since(service, changed_at(state, service)).map(|it| it.text.clone());
+    let wait = group_waits::wait_of(state, service, now).filter(|it| !it.is_routine(state));
+    let notes = shortage.into_iter().chain(wait.map(|it| it.describe(state).to_string()));
+    let notes = notes.chain(wanted.iter().find_map(|task| broken_path(state, task)));
     ServiceProgress {
         phase,
         desired,
@@ -76,7 +79,7 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
         versions: Vec::new(),
         canary_health: None,
         doubt: None,
-        warnings: nested.into_iter().chain(unconfirmed_failures(service)).chain(shortage).collect(),
+        warnings: nested.into_iter().chain(unconfirmed_failures(service)).chain(notes).collect(),
     }
 }
 

@@ -73,6 +73,30 @@ pub fn is_on_down_node(state: &State, task: &Task) -> bool {
     holds_node(task) && node.is_some_and(|node| node.is_down() || is_released(node, task))
 }
 
+pub(crate) const fn is_wanted(task: &Task) -> bool {
+    matches!(task.desired, TaskState::Ready | TaskState::Running)
+}
+
+pub(crate) const fn is_live(task: &Task) -> bool {
+    is_wanted(task) && !task.status.state.is_terminal()
+}
+
+/// Whether the task served at its node's last report, and is to stay.
+pub(crate) fn is_serving(task: &Task) -> bool {
+    is_live(task) && task.status.state == TaskState::Running && task.status.ready
+}
+
+/// Whether other nodes can't reach the task, while they can reach another one that serves in its
+/// slot.
+pub fn is_behind_broken_path(state: &State, task: &Task) -> bool {
+    let is_unreachable = |task: &Task| {
+        let node = task.node_id.and_then(|id| state.node(id));
+        task.needs_network() && node.is_some_and(|node| node.is_unreachable)
+    };
+    is_unreachable(task)
+        && state.tasks_beside(task).any(|other| in_rotation(state, other) && !is_unreachable(other))
+}
+
 /// The longest fence timeout that a node may be going by.
 pub fn longest_fence_timeout(state: &State, now: Moment) -> Duration {
     let former = former_fence(state, now, Duration::ZERO);
@@ -127,4 +151,13 @@ pub fn orphaned_status(task: &Task, now: Timestamp, reason: &str) -> TaskStatus 
         ready: false,
         ..task.status.clone()
     }
+}
+
+/// Why the new task does not take over its slot, if that is the fault of the mesh.
+pub fn broken_path(state: &State, task: &Task) -> Option<String> {
+    let node = state.node_name(task.node_id.filter(|_| is_behind_broken_path(state, task))?);
+    Some(format!(
+        "other nodes can't reach `{}` on node `{node}`, so the old task stays: see `shoal net check`",
+        task.name()
+    ))
 }

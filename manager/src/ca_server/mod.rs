@@ -365,6 +365,7 @@ pub(crate) fn new_node(
         logs_replaced_at: Vec::new(),
         other_machines: Vec::new(),
         drained_at: None,
+        is_unreachable: false,
         data: Default::default(),
         mesh: None,
     }

@@ -42,6 +42,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         anonymous_volumes,
         memory_kill,
         proof,
+        is_unkillable,
     } = reported;
     let time = |at: Timestamp| at.min(now.plus(CLOCK_LEAD_MAX)).max(Timestamp(0));
     let text = |text: &str| printable_bytes(text, STATUS_TEXT_BYTES_MAX);
@@ -73,6 +74,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         awaits_port: awaits_port && !ready,
         listening_ports: own_targets(listening_ports, task),
         proof,
+        is_unkillable: is_unkillable && !ready && !state.is_terminal(),
         nested_volumes: (nested_volumes.into_iter().take(NESTED_VOLUMES_MAX))
             .filter_map(|reported| nested_volume(reported, task))
             .collect(),

@@ -187,6 +187,15 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::PortTaken, ..) => {
             "Clients of that port reach the other program there, or nothing. Stop that program, which `ss -ltunp` shows on the node, or publish another port, or this one only on an address that the program does not use."
         }
+        (Kind::ReplicaGroupColocated, ..) => {
+            "If the members replicate each other, they lose their quorum with this one node. `shoal volume move` takes a member to another node. `x-replica-group: false` takes a service out of its group."
+        }
+        (Kind::ReplicaGroupWaiting, ..) => {
+            "The other members keep running, so that the group keeps its quorum. The work goes on when the missing member is back."
+        }
+        (Kind::TaskUnkillable, ..) => {
+            "The task is stuck in the kernel, usually on a disk or a network file system that does not answer. A task with data or fencing gets no replacement until it has ended. Repair the storage, or reboot the machine."
+        }
         (Kind::RouteUnanswered, ..) => "Visitors get an error, or wait in vain.",
         (Kind::RoutePortsClosed, Critical, _) => {
             "Visitors can't reach your routes, even if the services are running."

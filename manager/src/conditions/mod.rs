@@ -34,6 +34,7 @@ mod records;
 mod recovery;
 mod rehearsals;
 mod releases;
+mod replica_groups;
 mod replicas;
 mod requests;
 mod routes;

@@ -19,15 +19,16 @@ use shoal_rules::memory_kills;
 use shoal_rules::orchestrator::{Obstacle, obstacle};
 use shoal_rules::project_copies::report;
 use shoal_rules::rollback::outdated_secret;
+use shoal_rules::task_data::is_abandoned;
 use shoal_rules::volumes::{anonymous, nested, writers};
 use std::sync::Arc;
 
 pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>> {
-    if service.pending_delete {
-        return Vec::new();
-    }
     let spec = &service.spec;
     let about = inputs.about(Subject::Service(service.id), &spec.name, service.stack());
+    if service.pending_delete {
+        return vec![unkillable(inputs, &about, service)];
+    }
     let places = places(inputs.state, service);
     let crashes = Crashes::of(inputs.state, service, inputs.now);
     // These symptoms may be the fault of another service: an application whose database is down
@@ -60,6 +61,9 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
         anonymous_volume(inputs, &about, service),
         written_files(inputs, &about, service),
         taken_port(inputs, &about, service),
+        unkillable(inputs, &about, service),
+        super::replica_groups::colocated(inputs, &about, service),
+        super::replica_groups::waiting(inputs, &about, service),
     ]);
     if spec.job.is_none() {
         found.push(missing_replicas(inputs, &about, service, &places, &crashes));
@@ -104,6 +108,26 @@ fn taken_port(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<F
     );
     let finding = about.warning(Kind::PortTaken, &reason, &Sentence::public("shoal net check"));
     Some(finding.graded(Severity::Critical, is_served_nowhere).after(GRACE))
+}
+
+fn unkillable(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let state = inputs.state;
+    let (task, node) = state.tasks_by_service(service.id).find_map(|task| {
+        let node = state.ready_node(task.node_id?)?;
+        (task.status.is_unkillable && task.occupies_node()).then_some((&**task, node))
+    })?;
+    let effect = match is_abandoned(state, task) {
+        true => "",
+        false => ", and gets no replacement because it has data or is fenced",
+    };
+    let reason = sentence!(
+        "task `{task}` on node `{node}` has not ended after SIGKILL{effect}",
+        task,
+        node = Sentence::public(node.display_name()),
+        effect
+    );
+    let command = sentence!("shoal svc ps --no-trunc {argument}", argument = about.argument());
+    Some(about.warning(Kind::TaskUnkillable, &reason, &command))
 }
 
 fn missing_replicas(

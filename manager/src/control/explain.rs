@@ -18,9 +18,9 @@ use shoal_rules::crashes::{self, Account, Crashes};
 use shoal_rules::judge::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures};
 use shoal_rules::memory_kills;
 use shoal_rules::orchestrator::{self, Obstacle, obstacle};
-use shoal_rules::task::serves;
+use shoal_rules::task::{broken_path, serves};
 use shoal_rules::volumes::{failover, stranded};
-use shoal_rules::{Failure, access, platforms, progress};
+use shoal_rules::{Failure, access, group_waits, platforms, progress};
 use shoal_scheduler::TaskRequest;
 use shoal_store::{State, slot_of};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,11 @@ impl Handler for ExplainService {
         let score = context.judgements.scores.borrow().get(&id).copied();
         let requests = explain_requests(state, service, score, context.clock.now());
         let platforms = platforms::explain(state, &service.spec);
-        for line in placement.into_iter().chain(platforms).chain(requests).chain(routes) {
+        // The line about an update says what that waits for.
+        let wait = group_waits::wait_of(state, service, context.clock.now().into());
+        let wait = wait.filter(|it| !it.is_of_update()).map(|it| it.describe(state).to_string());
+        for line in wait.into_iter().chain(placement).chain(platforms).chain(requests).chain(routes)
+        {
             explanation.summary = format!("{}\n{line}", explanation.summary);
         }
         Ok(explanation)
@@ -265,11 +269,13 @@ fn explain_update(
         Some(Obstacle::Starting(task)) => {
             format!("the update is waiting for `{}` to start serving\n{outlook}", task.name())
         }
-        Some(Obstacle::Unproven(task)) => format!(
-            "the update is waiting until `{}` has served for {:?} (--update-monitor)",
-            task.name(),
-            std::time::Duration::from_nanos(service.rollout().min_healthy_ns())
-        ),
+        Some(Obstacle::Unproven(task)) => broken_path(state, task).unwrap_or_else(|| {
+            format!(
+                "the update is waiting until `{}` has served for {:?} (--update-monitor)",
+                task.name(),
+                Duration::from_nanos(service.rollout().min_healthy_ns())
+            )
+        }),
         None => match crashed_since(state, service, status.started_at) {
             Some(task) => format!(
                 "`{}` has crashed during the update\n  to fix: {}{undo}",
@@ -277,8 +283,13 @@ fn explain_update(
                 fix_of_new_task(state, service, tasks)
                     .map_or_else(|| crashes::see_logs(name), str::to_owned)
             ),
-            None => "the update is waiting before its next step (--update-monitor, --update-delay)"
-                .to_owned(),
+            None => group_waits::wait_of(state, service, now.into()).map_or_else(
+                || {
+                    "the update is waiting before its next step (--update-monitor, --update-delay)"
+                        .to_owned()
+                },
+                |wait| wait.describe(state).to_string(),
+            ),
         },
     })
 }

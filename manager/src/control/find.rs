@@ -144,7 +144,8 @@ fn find_service<'a>(
 
 fn find_node<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Node>, Failure> {
     // Host names are not unique, so they have no index.
-    let named = state.nodes().filter(|node| node.display_name() == text);
+    let named = shoal_model::node::named(state.nodes().map(|node| &**node), text);
+    let named = named.into_iter().filter_map(|node| state.node(node.id));
     find("node", text, named, |_| true, |bits| state.nodes_within(ids(bits, NodeId::from_bits)))
 }
 

@@ -222,6 +222,11 @@ impl ControlApi {
         Ok(Answer::Local(frames.into_iter()))
     }
 
+    /// Opens calls to other managers.
+    pub(crate) fn connector(&self) -> &dyn Connector {
+        &*self.connector
+    }
+
     async fn forward(
         &self,
         leader: &ManagerPeer,

@@ -18,7 +18,7 @@ impl Handler for ReviewChange {
             PlannedChange::RemoveNode(_) | PlannedChange::RemoveMachine { .. }
         );
         let found = if is_removal { lookups::fresh(call.context).await } else { Arc::default() };
-        Ok(guards::review(call.state, &found, &self.change, self.force))
+        Ok(guards::review(call.state, &found, &self.change, self.force, call.context.clock.now()))
     }
 }
 
@@ -33,6 +33,6 @@ impl Handler for PlanReplacement {
         let Self(id) = self;
         let node = call.state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
         let found = lookups::fresh(call.context).await;
-        Ok(guards::replacement::plan(call.state, &found, node))
+        Ok(guards::replacement::plan(call.state, &found, node, call.context.clock.now()))
     }
 }

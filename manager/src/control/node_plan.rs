@@ -10,7 +10,8 @@ use shoal_model::control::{LostVolume, NodeLoss, ServicePlan};
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::DataSource;
 use shoal_model::{
-    Availability, Node, NodeId, NodeState, NodeStatus, OperationId, Task, TaskState, Volume,
+    Availability, Node, NodeId, NodeState, NodeStatus, OperationId, Task, TaskState, Timestamp,
+    Volume,
 };
 use shoal_rules::guards::nodes::held_volumes;
 use shoal_rules::lookups::{Advice, advise_without};
@@ -18,7 +19,7 @@ use shoal_rules::requests::node::node_to_lose;
 use shoal_rules::requests::volume_data::replacement;
 use shoal_rules::volumes::changes::backup_as_of;
 use shoal_rules::volumes::failover;
-use shoal_rules::{Failure, node_loss};
+use shoal_rules::{Failure, group_waits, node_loss, replica_group};
 use shoal_store::{State, holds_node};
 use std::sync::Arc;
 
@@ -42,6 +43,7 @@ impl Handler for PlanDrain {
                 let stored = copy.state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
                 let mut node = Node::clone(stored);
                 node.spec.availability = Availability::Drain;
+                group_waits::check_drain(&copy.state, id, call.context.clock.now().into())?;
                 copy.apply(vec![StoreAction::Update(Object::Node(Box::new(node)))])
                     .map_err(refusal)?;
             }
@@ -71,6 +73,7 @@ impl Handler for PlanNodeLoss {
             other_data: node_loss::other_data(call.state, id),
             state_backup_at: backup.map(|backup| backup.at),
             records: advice.iter().map(Advice::text).collect(),
+            replica_groups: replica_group::losses(call.state, id, call.context.clock.now().into()),
             ..NodeLoss::default()
         };
         with_forecast(call, move |call, mut copy, goes_on| {
@@ -96,7 +99,7 @@ impl Handler for PlanNodeLoss {
             for volume in local() {
                 let target = targets.get(&volume.id).copied().filter(|_| copy.has_leader);
                 target.into_iter().for_each(|node_id| copy.assume_holder(volume, node_id));
-                loss.volumes.push(what_is_left(state, volume, target));
+                loss.volumes.push(what_is_left(state, volume, target, now));
             }
             loss.services = moves_only(outcome(state, &mut copy, goes_on)?);
             loss.sites = node_loss::sites(state, &loss.services, &advice);
@@ -155,7 +158,12 @@ fn move_volumes(
     Ok(())
 }
 
-fn what_is_left(state: &State, volume: &Volume, failover_to: Option<NodeId>) -> LostVolume {
+fn what_is_left(
+    state: &State,
+    volume: &Volume,
+    failover_to: Option<NodeId>,
+    now: Timestamp,
+) -> LostVolume {
     let copies = failover::sound_copies(volume).filter(|(id, _)| state.ready_node(*id).is_some());
     LostVolume {
         name: volume.name.clone(),
@@ -164,5 +172,6 @@ fn what_is_left(state: &State, volume: &Volume, failover_to: Option<NodeId>) -> 
             .map(|(id, as_of)| (state.node_name(id), as_of)),
         failover_to: failover_to.map(|id| state.node_name(id)),
         backup_at: backup_as_of(state, volume),
+        member: replica_group::member_loss(state, volume, now),
     }
 }

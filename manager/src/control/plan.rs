@@ -10,11 +10,12 @@ use shoal_model::rpc::ErrorCode;
 use shoal_model::service::UpdateState;
 use shoal_model::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
 use shoal_rules::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
+use shoal_rules::replica_group;
 use shoal_rules::requests::{self, steer};
 use shoal_rules::task::is_lost;
 use shoal_rules::validate::REPLICAS_MAX;
 use shoal_rules::volumes::review;
-use shoal_rules::{Failure, detours, labels, network, rpc_error, secret, service};
+use shoal_rules::{Failure, detours, group_waits, labels, network, rpc_error, secret, service};
 use shoal_store::State;
 use shoal_store::consensus::ProposeError;
 use std::collections::BTreeMap;
@@ -117,6 +118,7 @@ pub(super) fn outcome(
                 .and_then(|service| service.runs.next_due(service.spec.schedule.as_ref()?)),
             starts_run: after.is_some_and(|after| starts_run(before.service(id), after)),
             rules: after.and_then(|service| service.rules()),
+            replica_group: after.and_then(|service| replica_group::describe(&declared, service)),
             serving_min,
             unfinished,
             ..ServicePlan::default()
@@ -316,16 +318,23 @@ fn judge(state: &State, declared: &Service, at_end: &Service, plan: &mut Service
     plan.shortage = note.map(|note| note.text.clone());
     plan.waits_s =
         update.and_then(|update| Some(update.completed_at?.since(update.started_at).as_secs()));
-    plan.obstacle = match update {
-        _ if plan.unfinished => None,
-        Some(update) if update.state.is_moving() => Some("the update gets stuck".to_owned()),
-        Some(update) if update.state != UpdateState::Completed && !is_rollback(declared) => {
-            Some(update.message.clone())
-        }
-        _ if waiting > 0 => Some(format!("no node can run {waiting} of its tasks")),
-        _ if is_nowhere => Some("no node is eligible".to_owned()),
-        _ => None,
-    };
+    plan.obstacle =
+        match update {
+            _ if plan.unfinished => None,
+            Some(update) if update.state.is_moving() => {
+                let wait = group_waits::wait_of(state, at_end, update.started_at.into());
+                let wait = wait.filter(|wait| !wait.is_routine(state));
+                Some(wait.map_or("the update gets stuck".to_owned(), |it| {
+                    it.describe(state).to_string()
+                }))
+            }
+            Some(update) if update.state != UpdateState::Completed && !is_rollback(declared) => {
+                Some(update.message.clone())
+            }
+            _ if waiting > 0 => Some(format!("no node can run {waiting} of its tasks")),
+            _ if is_nowhere => Some("no node is eligible".to_owned()),
+            _ => None,
+        };
 }
 
 fn is_rollback(service: &Service) -> bool {

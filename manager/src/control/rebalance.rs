@@ -10,7 +10,7 @@ use shoal_model::control::request::{PlanRebalance, RebalanceServices};
 use shoal_model::{Service, Timestamp};
 use shoal_rules::requests::rebalance::{chosen, requests};
 use shoal_rules::{Failure, room};
-use shoal_scheduler::{TaskRequest, unmet};
+use shoal_scheduler::{Relation, TaskRequest, unmet};
 use shoal_store::State;
 
 /// Each write carries a whole service with its history, and an entry is bounded.
@@ -48,7 +48,11 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
     let counts = request.map(|request| unmet(&cluster_of(state), &request)).unwrap_or_default();
     let fixed = service.spec.why_immovable();
     let mut lines = Vec::new();
-    for (position, relation) in relations.iter().enumerate() {
+    // The preferences within a replica group are not the user's.
+    let is_stated = |relation: &Relation| {
+        relation.declared_by.is_some() || service.spec.affinities.contains(&relation.affinity)
+    };
+    for (position, relation) in relations.iter().enumerate().filter(|(_, it)| is_stated(it)) {
         let verdict = match (counts.get(position).copied().unwrap_or(0), fixed) {
             _ if relation.other.is_none() => {
                 format!("there is no service `{}`", relation.other_name())

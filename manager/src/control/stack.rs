@@ -312,6 +312,9 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
         return Ok(deployed);
     }
     feasibility::check(call.state, &std::mem::take(&mut deployed.plans))?;
+    let services = released.services_of_stack(&request.name).into_iter();
+    let now = call.context.clock.now().into();
+    shoal_rules::group_waits::check_updates(call.state, &released, services, now)?;
     let made = host_paths::make(call.context, folders.clone()).await;
     paths.note_made(call.state, &folders, &made)?;
     let decide = |state: &State| {

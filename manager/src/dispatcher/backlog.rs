@@ -46,7 +46,10 @@ pub(super) struct Backlog {
 
 /// The feature level from which the store keeps the lasting parts of a status.
 const fn level_of(status: &TaskStatus) -> u32 {
-    match (status.listening_ports.is_empty(), status.nested_volumes.is_empty()) {
+    match (
+        status.listening_ports.is_empty() && !status.is_unkillable,
+        status.nested_volumes.is_empty(),
+    ) {
         (false, _) => level::V0_4,
         (true, false) => level::V0_2,
         (true, true) => level::BASELINE,

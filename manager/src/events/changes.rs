@@ -239,6 +239,9 @@ fn of_dockers_object(change: &Change, time: Timestamp) -> Option<Event> {
         (Some(Entity::Secret(old)), Some(Entity::Secret(new))) => {
             return (old.spec != new.spec || old.newest != new.newest).then_some(event);
         }
+        (Some(Entity::Network(old)), Some(Entity::Network(new))) => {
+            return (old.spec != new.spec).then_some(event);
+        }
         _ => return Some(event),
     };
     // The managers' own bookkeeping does not produce an event.

@@ -229,6 +229,7 @@ fn make_ingress(
             id: NetworkId::from_bits(ids.bits()),
             meta: Meta::default(),
             stack: Default::default(),
+            freed_vips: Vec::new(),
             spec,
             subnets,
         })))

@@ -210,6 +210,12 @@ impl Reconciler for ConditionLoop {
             return pass;
         }
         let mut due = std::mem::take(&mut self.dirty);
+        let services = due.iter().filter_map(|subject| match subject {
+            Subject::Service(id) => state.service(*id),
+            _ => None,
+        });
+        let peers = services.flat_map(|service| state.group_candidates(service));
+        due.extend(Vec::from_iter(peers.map(|peer| Subject::Service(peer.id))));
         due.extend(self.alarms.iter().filter(|(_, at)| **at <= now.elapsed).map(|(it, _)| *it));
         if !due.is_empty() {
             self.next_pass = now.elapsed + SPACING;

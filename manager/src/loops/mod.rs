@@ -35,6 +35,7 @@ mod logins;
 mod one_offs;
 pub mod orchestrator;
 mod previews;
+mod reachability;
 pub mod reaper;
 pub(crate) mod rebalancer;
 mod room;
@@ -84,6 +85,8 @@ pub async fn run_all(context: Context) {
     let netfeeds = context.netfeeds.clone();
     let allocator = allocator::AllocatorLoop::new(move || netfeeds.confirmed());
     loops.spawn(runner::run(context.clone(), allocator).boxed());
+    let reachability = reachability::ReachabilityLoop::new(context.netfeeds.clone());
+    loops.spawn(runner::run(context.clone(), reachability).boxed());
     let consensus = context.consensus.clone();
     let netfeeds = context.netfeeds.clone();
     let ingress = context.ingress.subscribe();

@@ -10,7 +10,7 @@ use crate::judgements::{Judgements, Subscription};
 use crate::runner::{FULL_PASS_PERIOD, Reconciler};
 use shoal_model::{Node, ServiceId, TaskState};
 use shoal_rules::judge::{ReleaseVerdict, ReleaseVerdicts};
-use shoal_rules::orchestrator::{LeaderMemory, plan_service};
+use shoal_rules::orchestrator::{LeaderMemory, plan_service, stopped_task};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ impl Orchestrator {
             (
                 node.status.state,
                 node.spec.clone(),
-                node.hold_until,
+                (node.hold_until, node.is_unreachable),
                 node.role,
                 node.description.clone(),
                 node.status.addr.clone(),
@@ -106,8 +106,12 @@ impl Reconciler for Orchestrator {
     fn note(&mut self, change: &Change, state: &State) {
         self.stragglers.note(change, state);
         match (&change.before, &change.after) {
-            (_, Some(Entity::Service(service))) => {
+            (before, Some(Entity::Service(service))) => {
                 self.dirty.insert(service.id);
+                // The service may have left its replica group.
+                if let Some(Entity::Service(old)) = before {
+                    self.dirty.extend(state.group_candidates(old).iter().map(|peer| peer.id));
+                }
             }
             (_, Some(Entity::Task(task))) | (Some(Entity::Task(task)), None) => {
                 self.dirty.insert(task.service_id);
@@ -145,7 +149,12 @@ impl Reconciler for Orchestrator {
         }
         let due = |at: &Duration| *at <= now.elapsed;
         dirty.extend(self.alarms.iter().filter(|(_, at)| due(at)).map(|(id, _)| *id));
+        // Whether a member of a replica group may stop depends on the other services of that group.
+        let services = dirty.iter().filter_map(|id| state.service(*id));
+        let peers = services.flat_map(|service| state.group_candidates(service));
+        dirty.extend(BTreeSet::from_iter(peers.map(|peer| peer.id)));
         let mut pass = Pass::default();
+        let mut stopping = BTreeSet::new();
         for id in dirty {
             self.alarms.remove(&id);
             let Some(service) = state.service(id) else {
@@ -156,8 +165,15 @@ impl Reconciler for Orchestrator {
             let verdict = verdict.unwrap_or(ReleaseVerdict::NoObjection);
             let none = BTreeSet::new();
             let stragglers = self.stragglers.of(service).unwrap_or(&none);
-            let memory = LeaderMemory { steady_for, down_for: &down_for, verdict, stragglers };
+            let memory = LeaderMemory {
+                steady_for,
+                down_for: &down_for,
+                verdict,
+                stragglers,
+                stopping: &stopping,
+            };
             let own = plan_service(state, service, now, memory, ids);
+            stopping.extend(own.actions.iter().filter_map(stopped_task));
             pass.actions.extend(own.actions);
             if let Some(wait) = own.wake_after {
                 self.alarms.insert(id, now.elapsed.saturating_add(wait));

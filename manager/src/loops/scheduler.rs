@@ -19,8 +19,8 @@ use shoal_rules::together::tie_of;
 use shoal_rules::{IdSource, Moment, Pass, home, room};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, fits, schedule};
 use shoal_store::{
-    Change, Entity, State, check_affinities, check_paths, holds_node, is_followed, last_node,
-    predecessor,
+    Change, Entity, State, check_affinities, check_paths, holds_node, inherits_addresses,
+    is_followed, last_node, predecessor,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -331,13 +331,15 @@ fn best_nodes(
 }
 
 /// The requests of the tasks that have a [`home`], each for that node alone. Only data holds a task
-/// to a home without room.
+/// to a home that lacks memory or is unreachable.
 fn at_home(state: &State, cluster: &Cluster, requests: &[TaskRequest]) -> Vec<TaskRequest> {
     let free = requests.iter().filter(|request| request.node_id.is_none());
     let pinned = free.filter_map(|request| {
         let task = state.task(request.task_id)?;
         let home = home::of(state, task).filter(|id| {
-            cluster.memory.lack(task.service_id, *id) == 0 || home::has_data(state, task, *id)
+            (cluster.memory.lack(task.service_id, *id) == 0
+                && !cluster.is_unreachable(request, *id))
+                || home::has_data(state, task, *id)
         })?;
         Some(TaskRequest { node_id: Some(home), ..request.clone() })
     });
@@ -364,7 +366,12 @@ fn endpoints(
         return Ok(Vec::new());
     }
     let networks = state.networks_on(task, node_id).ok_or(AllocationError::NoIngress)?;
-    addresses.endpoints(&networks, node_id, task.id.bits())
+    let earlier = state.tasks_beside(task).filter(|it| it.node_id == Some(node_id));
+    let predecessor = earlier
+        .filter(|it| !it.endpoints.is_empty())
+        .max_by_key(|it| (holds_node(it), it.meta.created_at))
+        .filter(|_| inherits_addresses(state, task));
+    addresses.endpoints_after(&networks, node_id, task.id.bits(), predecessor)
 }
 
 fn no_address(err: &AllocationError) -> Refusal {

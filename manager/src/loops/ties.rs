@@ -21,8 +21,8 @@ pub(super) struct Ties<'a> {
     groups: Groups<'a>,
     /// The groups that were looked at, by the name of the first member.
     known: BTreeMap<&'a str, (Rc<Group<'a>>, Arc<Tie>)>,
-    /// The placeholders that are in the view have the ids from 1 to this.
-    placeholders: u128,
+    /// The services of the placeholders that are in the view. Their ids count from 1.
+    placeholders: Vec<ServiceId>,
 }
 
 impl<'a> Ties<'a> {
@@ -37,7 +37,7 @@ impl<'a> Ties<'a> {
                 }
             }
         }
-        Self { state, now, groups, known, placeholders: 0 }
+        Self { state, now, groups, known, placeholders: Vec::new() }
     }
 
     /// The tie of a task. The first task of a group that has no node chooses one for all.
@@ -54,7 +54,8 @@ impl<'a> Ties<'a> {
         }
         let mut tie = group.tie(state);
         if group.home(state).is_none() {
-            let mut whole = self.placeholder(&group, group.needs(|_| true), Arc::new(tie.clone()));
+            let needs = group.needs(|_| true);
+            let mut whole = self.placeholder(ServiceId::MAX, &group, needs, Arc::new(tie.clone()));
             whole.networked = request.networked;
             whole.relations.extend(request.relations.iter().filter(|it| !it.is_rule()).cloned());
             whole.last_node = request.last_node;
@@ -75,6 +76,12 @@ impl<'a> Ties<'a> {
                 tie.reason.push_str(", but none has room for all now");
             }
             tie.nodes = Vec::from_iter(chosen);
+            // The task itself is placed later, but the next group may prefer to avoid its node.
+            if !request.relations.is_empty() {
+                let tie = Arc::new(tie.clone());
+                let marker = self.placeholder(task.service_id, &group, Needs::default(), tie);
+                self.place(cluster, marker);
+            }
         }
         let tie = Arc::new(tie);
         self.known.insert(key(&group), (group, Arc::clone(&tie)));
@@ -91,7 +98,7 @@ impl<'a> Ties<'a> {
         for (group, tie) in self.known.clone().into_values() {
             let needs = awaited(&group);
             if needs != Needs::default() {
-                let request = self.placeholder(&group, needs, tie);
+                let request = self.placeholder(ServiceId::MAX, &group, needs, tie);
                 self.place(cluster, request);
             }
         }
@@ -99,8 +106,8 @@ impl<'a> Ties<'a> {
 
     /// Takes all placeholders out of the view.
     pub(super) fn free_room(&mut self, cluster: &mut Cluster) {
-        for bits in 1..=std::mem::take(&mut self.placeholders) {
-            cluster.release(ServiceId::MAX, TaskId::from_bits(bits));
+        for (bits, service_id) in (1..).zip(std::mem::take(&mut self.placeholders)) {
+            cluster.release(service_id, TaskId::from_bits(bits));
         }
     }
 
@@ -108,16 +115,22 @@ impl<'a> Ties<'a> {
         schedule(cluster, &[request], self.now).placements.pop().map(|(_, node_id)| node_id)
     }
 
-    fn placeholder(&mut self, group: &Group<'_>, needs: Needs, tie: Arc<Tie>) -> TaskRequest {
-        self.placeholders += 1;
+    fn placeholder(
+        &mut self,
+        service_id: ServiceId,
+        group: &Group<'_>,
+        needs: Needs,
+        tie: Arc<Tie>,
+    ) -> TaskRequest {
+        self.placeholders.push(service_id);
         let mut spec = TaskSpec { generic_resources: needs.generic, ..TaskSpec::default() };
         spec.resources.reservations = needs.resources;
         // The node must have the plugins of all members. Without a slot, no volume is bound.
         let mounts = group.members.iter().flat_map(|member| &member.spec.task.container.mounts);
         spec.container.mounts.extend(mounts.filter(|mount| mount.plugin().is_some()).cloned());
         TaskRequest {
-            task_id: TaskId::from_bits(self.placeholders),
-            service_id: ServiceId::MAX,
+            task_id: TaskId::from_bits(self.placeholders.len() as u128),
+            service_id,
             service_name: key(group).to_owned(),
             slot: 0,
             spec_version: 0,

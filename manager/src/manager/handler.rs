@@ -3,6 +3,7 @@
 use super::ManagerHandle;
 use super::bootstrap::FIRST_RAFT_ID;
 use crate::loops::volume_stream::serve as serve_volumes;
+use crate::netfeed::relay;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_model::NodeRole;
@@ -130,6 +131,15 @@ impl ManagerHandle {
             }
             (Method::NetFeed, _) => {
                 parts.context.netfeeds.handle(&*parts.context.consensus, peer, stream).await;
+                Ok(())
+            }
+            (Method::RelayedNetFeed, Some(caller)) => {
+                let calls = (&*parts.context.consensus, parts.control.connector());
+                relay::serve(calls, parts.context.store.view(), caller, stream).await
+            }
+            (Method::ForwardedNetFeed, Some(_)) => {
+                let node_id = stream.recv().await?;
+                parts.context.netfeeds.serve(&*parts.context.consensus, node_id, stream).await;
                 Ok(())
             }
             (_, Some(_)) => {

@@ -11,6 +11,8 @@
 //!   to all nodes; and the nodes behind them know all nodes. A node with [`FULL_MESH_LABEL`] counts
 //!   as one of those.
 //! * The addresses of every daemon belong to all nodes.
+//! * A manager relays between nodes that have no direct path. So it counts as a node with
+//!   [`FULL_MESH_LABEL`], and gets all leases and their networks.
 //! * A node with a proxy counts as one with [`FULL_MESH_LABEL`]. It also follows the topic of
 //!   routes and certificates, and the networks in which it reaches tasks.
 
@@ -21,7 +23,8 @@ use super::records::{has_ingress, is_named_by_node, record};
 use shoal_model::command::ObjectKey;
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord, NetState};
 use shoal_model::node::FULL_MESH_LABEL;
-use shoal_model::{NetworkId, Node, NodeId, NodeState, ServiceId};
+use shoal_model::replica_group::Membership;
+use shoal_model::{NetworkId, Node, NodeId, NodeState, Service, ServiceId, Task};
 use shoal_rules::task::is_lost;
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +44,8 @@ pub enum Topic {
     Entrances,
     /// The nodes that run a proxy. No other node gets the keys of sites.
     Proxies,
+    /// The nodes that relay packets between others.
+    Relays,
 }
 
 /// A record with its topics.
@@ -123,6 +128,7 @@ impl Catalogue {
             .chain([Topic::Node(node_id), Topic::Ingress])
             .chain(has_proxy.then_some(Topic::Proxies))
             .chain(knows_all.then_some(Topic::Entrances))
+            .chain(own.is_some_and(|own| is_relay(&own.record)).then_some(Topic::Relays))
             .collect()
     }
 
@@ -215,7 +221,8 @@ impl Catalogue {
         match record {
             NetRecord::Node(node) => {
                 let networks = self.leased.get(&node.id).into_iter().flatten();
-                let is_labelled = self.has_proxy(node.id)
+                let is_labelled = node.relay
+                    || self.has_proxy(node.id)
                     || state
                         .node(node.id)
                         .is_some_and(|node| node.spec.labels.contains_key(FULL_MESH_LABEL));
@@ -232,10 +239,16 @@ impl Catalogue {
             NetRecord::Proxy(proxy) => BTreeSet::from([Topic::Node(proxy.id)]),
             NetRecord::Routes(_) | NetRecord::Site(_) => BTreeSet::from([Topic::Proxies]),
             NetRecord::Daemon(_) => BTreeSet::from([Topic::Ingress]),
-            NetRecord::Network(network) => BTreeSet::from([Topic::Network(network.id)]),
+            NetRecord::Network(network) => {
+                // A node gets a route for each network that it knows. That of an unused network
+                // could only hide a network of the host.
+                let relays = state.leases_in(network.id).next().map(|_| Topic::Relays);
+                relays.into_iter().chain([Topic::Network(network.id)]).collect()
+            }
             NetRecord::Lease(lease) => {
                 let place = (lease.network_id, lease.node_id);
-                std::iter::once(Topic::Network(lease.network_id))
+                [Topic::Network(lease.network_id), Topic::Relays]
+                    .into_iter()
                     .chain(ingress(self.ingress_leases.contains_key(&place)))
                     .collect()
             }
@@ -320,7 +333,10 @@ impl Catalogue {
             }
             NetKey::Node(node) => {
                 let knew_all = before.is_some_and(|before| before.topics.contains(&Topic::Ingress));
-                if knew_all != after.is_some_and(|(_, topics)| topics.contains(&Topic::Ingress)) {
+                let was_relay = before.is_some_and(|before| is_relay(&before.record));
+                if knew_all != after.is_some_and(|(_, topics)| topics.contains(&Topic::Ingress))
+                    || was_relay != after.is_some_and(|(record, _)| is_relay(record))
+                {
                     differences.followers.insert(node);
                 }
             }
@@ -376,6 +392,10 @@ const fn rank_of(key: NetKey) -> u8 {
     }
 }
 
+const fn is_relay(record: &NetRecord) -> bool {
+    matches!(record, NetRecord::Node(node) if node.relay)
+}
+
 fn networks_of(endpoint: &NetEndpoint) -> impl Iterator<Item = NetworkId> + '_ {
     endpoint.endpoints.iter().map(|end| end.network_id)
 }
@@ -395,6 +415,11 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
             dirty.insert(NetKey::Service(id));
             if for_endpoints(&change.before) != for_endpoints(&change.after) {
                 dirty_tasks(state, id, dirty);
+            }
+            for entity in [&change.before, &change.after] {
+                if let Some(Entity::Service(service)) = entity {
+                    dirty_unready_members(state, service, dirty);
+                }
             }
         }
         ObjectKey::Task(id) => {
@@ -417,12 +442,17 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
             let beside = task.into_iter().flat_map(|task| state.tasks_beside(task));
             let lost = beside.filter(|old| old.node_id.is_some_and(|node| is_lost(state, node)));
             dirty.extend(lost.map(|old| NetKey::Endpoint(EndpointId::Task(old.id))));
+            // A task with volumes may pass its addresses on, or decide whether there is a group.
+            if let Some(task) = task.filter(|task| !task.volumes.is_empty()) {
+                let tasks = state.tasks_by_service(task.service_id);
+                dirty.extend(tasks.filter_map(|task| unready_endpoint(task)));
+            }
         }
         ObjectKey::Network(id) => {
             dirty.insert(NetKey::Network(id));
         }
         ObjectKey::Lease(network, node) => {
-            dirty.insert(NetKey::Lease(network, node));
+            dirty.extend([NetKey::Lease(network, node), NetKey::Network(network)]);
         }
         ObjectKey::Attachment(id) => {
             dirty.insert(NetKey::Endpoint(EndpointId::Container(id)));
@@ -446,6 +476,23 @@ fn dirty_tasks(state: &State, id: ServiceId, dirty: &mut BTreeSet<NetKey>) {
     let tasks = state.tasks_by_service(id);
     let with_ends = tasks.filter(|task| !task.endpoints.is_empty());
     dirty.extend(with_ends.map(|task| NetKey::Endpoint(EndpointId::Task(task.id))));
+}
+
+/// The names of a replica group also lead to members that are not ready, and a change of one
+/// service can make or end a group of several.
+fn dirty_unready_members(state: &State, service: &Service, dirty: &mut BTreeSet<NetKey>) {
+    let has_volumes = service.spec.task.written_volumes().next().is_some();
+    if !has_volumes && service.spec.replica_group == Membership::Auto {
+        return;
+    }
+    let peers = service.stack().into_iter().flat_map(|stack| state.services_of_stack(stack));
+    let tasks = peers.chain([service]).flat_map(|service| state.tasks_by_service(service.id));
+    dirty.extend(tasks.filter_map(|task| unready_endpoint(task)));
+}
+
+fn unready_endpoint(task: &Task) -> Option<NetKey> {
+    let is_unready = !task.status.ready && task.occupies_node() && !task.endpoints.is_empty();
+    is_unready.then_some(NetKey::Endpoint(EndpointId::Task(task.id)))
 }
 
 /// `None`: there is no such node. Its endpoints are then no longer a last resort, as they are while

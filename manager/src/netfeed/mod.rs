@@ -13,7 +13,7 @@
 //! * `lag`: which nodes are behind, pure.
 //! * `rotation`: when nodes make new keys, pure.
 //! * `term`: the feeds of one leadership, and what they have applied.
-//! * `stream`: one node's feed.
+//! * `stream`: one node's feed. `relay`: its way through a manager that does not lead.
 
 pub mod catalogue;
 mod count;
@@ -22,6 +22,7 @@ mod ingress;
 mod lag;
 mod ports;
 mod records;
+pub(crate) mod relay;
 mod rotation;
 mod stream;
 mod term;
@@ -96,11 +97,21 @@ impl NetFeeds {
     }
 
     /// Serves one [`shoal_model::rpc::Method::NetFeed`] stream until it ends.
-    pub async fn handle(&self, consensus: &dyn Consensus, peer: Peer, mut stream: RpcStream) {
+    pub async fn handle(&self, consensus: &dyn Consensus, peer: Peer, stream: RpcStream) {
+        self.serve(consensus, peer.identity.map(|identity| identity.node_id), stream).await;
+    }
+
+    /// Serves the feed of a node, which may come through another manager.
+    pub(crate) async fn serve(
+        &self,
+        consensus: &dyn Consensus,
+        node_id: Option<NodeId>,
+        mut stream: RpcStream,
+    ) {
         // A deposed leader would take the node's routes back to tasks that have ended.
         let is_leader = self.term().is_some() && consensus.read_barrier().await.is_ok();
-        match (self.term().filter(|_| is_leader), peer.identity) {
-            (Some(term), Some(identity)) => stream::run(term, identity.node_id, stream).await,
+        match (self.term().filter(|_| is_leader), node_id) {
+            (Some(term), Some(node_id)) => stream::run(term, node_id, stream).await,
             (None, _) | (_, None) => {
                 let error = RpcError::new(ErrorCode::NotLeader, "this manager is not the leader");
                 if let Err(err) = stream.reply::<()>(&Err(error)).await {
@@ -205,6 +216,16 @@ impl NetFeeds {
         loop {
             match self.term() {
                 Some(term) => return term.inbox.has_failures.notified().await,
+                None => shoal_spawn::beat::pause(TERM_PERIOD).await,
+            }
+        }
+    }
+
+    /// Returns when a node has reported whom it suspects.
+    pub(crate) async fn suspects_reported(&self) {
+        loop {
+            match self.term() {
+                Some(term) => return term.has_suspects.notified().await,
                 None => shoal_spawn::beat::pause(TERM_PERIOD).await,
             }
         }

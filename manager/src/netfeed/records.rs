@@ -15,7 +15,7 @@ use shoal_rules::defaults::{moved_port, route_ports};
 use shoal_rules::entrance::runs_proxy;
 use shoal_rules::orchestrator::is_current;
 use shoal_rules::task::{in_rotation, is_lost, served_at_last_report};
-use shoal_store::{State, role_now};
+use shoal_store::{State, address_owner, role_now};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
@@ -167,10 +167,13 @@ fn routed(state: &State, service: &Service) -> Option<NetRouted> {
 }
 
 /// The record of a task's network endpoint. It exists from when the task got its addresses until
-/// the task has ended.
+/// the task has ended. An inherited address has only the record of the task that uses it.
 fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
     let node_id = task.node_id?;
-    if task.endpoints.is_empty() || task.status.state.is_terminal() {
+    if task.endpoints.is_empty()
+        || task.status.state.is_terminal()
+        || address_owner(state, task).is_some()
+    {
         return None;
     }
     // Only a proxy can give a canary its share, so no address or name of the service leads to it.
@@ -184,7 +187,7 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
         endpoints: task.endpoints.clone(),
         in_rotation: is_stable && in_rotation(state, task),
         last_resort: is_stable && served_at_last_report(task) && is_lost(state, node_id),
-        answers_unready: is_stable && answers_unready(task) && !is_lost(state, node_id),
+        answers_unready: is_stable && answers_unready(state, task) && !is_lost(state, node_id),
         hostname: hostname(state, task, node_id).unwrap_or_default(),
         version: task.version,
         given_up: (task.desired > TaskState::Running && is_lost(state, node_id))
@@ -195,13 +198,18 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
 }
 
 /// Under Compose a name leads to a container whatever its health, and two programs may need each
-/// other to become healthy. A readiness probe is the user's own word on who gets connections.
-fn answers_unready(task: &Task) -> bool {
-    task.spec.lifecycle == Lifecycle::Compose
-        && task.spec.readiness.is_none()
-        && task.desired == TaskState::Running
+/// other to become healthy. A readiness probe is the user's own word on who gets connections,
+/// except in a replica group, where no member gets ready without its peers.
+fn answers_unready(state: &State, task: &Task) -> bool {
+    let is_member = || {
+        let service = state.service(task.service_id).filter(|_| task.one_off.is_none());
+        service.is_some_and(|service| state.replica_group(service).is_some())
+    };
+    task.desired == TaskState::Running
         && !task.status.ready
         && task.status.container.as_ref().is_some_and(|container| container.pid != 0)
+        && ((task.spec.lifecycle == Lifecycle::Compose && task.spec.readiness.is_none())
+            || is_member())
 }
 
 /// The task's host name, if other containers are to find it by that name.

@@ -16,7 +16,7 @@ use tracing::debug;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that accepts no message for this long is considered gone.
-const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Shortest time between two updates. The first change after a pause is sent at once; later ones
 /// within this period are batched.

@@ -57,6 +57,8 @@ pub(crate) struct FeedTerm {
     inner: Mutex<Inner>,
     lags: Mutex<Lags>,
     pub(super) inbox: Inbox,
+    /// Notified when a node reports whom it suspects.
+    pub(super) has_suspects: Notify,
     /// Counts up whenever more may be confirmed than before.
     progress: watch::Sender<u64>,
     cancel: CancellationToken,
@@ -282,6 +284,7 @@ impl FeedTerm {
             inner: Mutex::new(inner),
             lags: Mutex::default(),
             inbox: Inbox::default(),
+            has_suspects: Notify::new(),
             progress: watch::Sender::new(0),
             cancel,
         }
@@ -516,6 +519,7 @@ impl FeedTerm {
         let peers = suspects(&self.store.view(), node_id, peers);
         if let Some(feed) = self.lock().feeds.get_mut(&node_id).filter(|feed| feed.id == id) {
             feed.suspects = peers;
+            self.has_suspects.notify_one();
         }
     }
 

@@ -104,9 +104,9 @@ impl State {
         (key.0 == network && block.contains(&address)).then_some((block, *node))
     }
 
-    /// The task or container that has an address.
+    /// The task or container that has an address. Of a task and its successor, it is either.
     pub fn endpoint_at(&self, network: NetworkId, address: Ipv4Addr) -> Option<EndpointId> {
-        self.indexes.endpoints.get(&(network, address)).copied()
+        self.indexes.endpoints.get(&(network, address))?.first().copied()
     }
 
     /// The addresses of tasks and containers within a block.
@@ -118,7 +118,7 @@ impl State {
         self.indexes
             .endpoints
             .range((network, block.network())..=(network, block.broadcast()))
-            .map(|((_, address), holder)| (*address, *holder))
+            .filter_map(|((_, address), holders)| Some((*address, *holders.first()?)))
     }
 
     /// The service that has a virtual address.

@@ -16,6 +16,21 @@ use shoal_traefik::{Definitions, Translation};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
 
+/// What the services of one replica group have in common.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum GroupKey {
+    Declared {
+        stack: Option<String>,
+        name: String,
+    },
+    /// The services have this image, without its tag, and write a volume at this path.
+    Detected {
+        stack: String,
+        image: String,
+        target: String,
+    },
+}
+
 /// The total usage of the tasks that hold a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NodeUsage {
@@ -84,6 +99,8 @@ pub(crate) struct Indexes {
     pub(crate) services_by_dns_name: OrdSet<(String, ServiceId)>,
     /// The name that an affinity names, and the service that declares it.
     pub(crate) affinities: OrdSet<(String, ServiceId)>,
+    /// Services that are not being removed, by the replica groups that they may be in.
+    pub(crate) services_by_group: OrdSet<(GroupKey, ServiceId)>,
     pub(crate) services_global: OrdSet<ServiceId>,
     /// Services that are being removed.
     pub(crate) services_removed: OrdSet<ServiceId>,
@@ -106,8 +123,9 @@ pub(crate) struct Indexes {
     pub(crate) published: OrdSet<(Protocol, u16, ServiceId)>,
     /// Published ports that a node does not serve, because another program there uses them.
     pub(crate) taken_ports: OrdSet<(Protocol, u16, NodeId)>,
-    /// Addresses of tasks and containers that may still run.
-    pub(crate) endpoints: OrdMap<(NetworkId, Ipv4Addr), EndpointId>,
+    /// Addresses of tasks and containers that may still run. A task and its prepared successor can
+    /// have the same one.
+    pub(crate) endpoints: OrdMap<(NetworkId, Ipv4Addr), Vec<EndpointId>>,
     pub(crate) vips: OrdMap<(NetworkId, Ipv4Addr), ServiceId>,
     /// The keys of `vips`.
     pub(crate) vip_stretches: Stretches,
@@ -151,13 +169,20 @@ impl std::fmt::Debug for LazyTranslation {
 impl Indexes {
     pub(crate) fn add_endpoints(&mut self, endpoints: &[Endpoint], holder: EndpointId) {
         for endpoint in endpoints {
-            self.endpoints.insert((endpoint.network_id, endpoint.ipv4), holder);
+            let holders = self.endpoints.entry((endpoint.network_id, endpoint.ipv4)).or_default();
+            holders.push(holder);
+            holders.sort_unstable();
         }
     }
 
-    pub(crate) fn remove_endpoints(&mut self, endpoints: &[Endpoint]) {
+    pub(crate) fn remove_endpoints(&mut self, endpoints: &[Endpoint], holder: EndpointId) {
         for endpoint in endpoints {
-            self.endpoints.remove(&(endpoint.network_id, endpoint.ipv4));
+            let key = (endpoint.network_id, endpoint.ipv4);
+            let mut holders = self.endpoints.remove(&key).unwrap_or_default();
+            holders.retain(|other| *other != holder);
+            if !holders.is_empty() {
+                self.endpoints.insert(key, holders);
+            }
         }
     }
 }

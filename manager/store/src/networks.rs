@@ -2,14 +2,15 @@
 //!
 //! An address of a network has one holder: a task or a container, within a block that its node has
 //! leased, or a service, outside of all blocks. Planners read a view that may be stale; the final
-//! decision is made here.
+//! decision is made here. Only a task that [inherits](inherits_addresses) the addresses of its
+//! predecessor shares them, until that has ended.
 
 use super::state::State;
 use super::tasks::holds_node;
 use shoal_model::netstate::EndpointId;
 use shoal_model::network::{Endpoint, Network};
 use shoal_model::spec::{PortConfig, PublishMode};
-use shoal_model::{NetworkId, NodeId, ServiceId, Task};
+use shoal_model::{NetworkId, NodeId, ServiceId, Task, TaskState, level};
 use std::net::Ipv4Addr;
 
 /// Why a task, a container or a service can't have its addresses.
@@ -50,8 +51,42 @@ pub(crate) fn check_endpoints(
     if !wanted.eq(endpoints.iter().map(|endpoint| endpoint.network_id)) {
         return Err(AddressError::OtherNetworks);
     }
-    let holder = EndpointId::Task(task.id);
-    endpoints.iter().try_for_each(|endpoint| check_endpoint(state, endpoint, node_id, holder))
+    endpoints.iter().try_for_each(|endpoint| {
+        let holder = match state.endpoint_at(endpoint.network_id, endpoint.ipv4) {
+            Some(other @ EndpointId::Task(id))
+                if inherits_addresses(state, task)
+                    && state.tasks_beside(task).any(|old| old.id == id) =>
+            {
+                other
+            }
+            _ => EndpointId::Task(task.id),
+        };
+        check_endpoint(state, endpoint, node_id, holder)
+    })
+}
+
+/// Whether a task gets the addresses that its slot has had on the same node, because databases
+/// remember the addresses of their peers. A task that writes a volume starts only after the other
+/// tasks of its slot on that node have ended, so it can get them while it waits for that.
+pub fn inherits_addresses(state: &State, task: &Task) -> bool {
+    state.feature_level() >= level::V0_4
+        && task.slot != 0
+        && task.one_off.is_none()
+        && task.spec.written_volumes().next().is_some()
+        && (task.desired == TaskState::Ready || !state.tasks_beside(task).any(holds_node))
+}
+
+/// The task that still uses the addresses that `task` has inherited.
+pub fn address_owner<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
+    let shares = |other: &Task| {
+        let mut own = task.endpoints.iter().map(|it| (it.network_id, it.ipv4));
+        own.any(|own| held_endpoints(other).iter().any(|it| (it.network_id, it.ipv4) == own))
+    };
+    let rank = |task: &Task| {
+        (task.status.state.max(TaskState::Ready), task.desired == TaskState::Running, task.id)
+    };
+    task.volumes.first()?;
+    state.tasks_beside(task).find(|other| rank(other) > rank(task) && shares(other))
 }
 
 pub(crate) fn check_endpoint(

@@ -3,7 +3,7 @@
 use super::indexes::Indexes;
 use super::state::State;
 use super::tasks::holds_node;
-use shoal_model::placement::{AffinityKind, Move};
+use shoal_model::placement::{Affinity, AffinityKind, Move};
 use shoal_model::{Service, ServiceId, Task, TaskState};
 use shoal_scheduler::Relation;
 use std::sync::Arc;
@@ -44,15 +44,27 @@ impl State {
         !self.indexes.affinities.is_empty()
     }
 
-    /// The affinities that bind the service's tasks: its own, and those by which others stay apart
-    /// from it.
+    /// The affinities that bind the service's tasks: its own, those by which others stay apart
+    /// from it, and a preference for other nodes than those of its replica group.
     pub fn relations(&self, service: &Service) -> Vec<Relation> {
         let own = service.spec.affinities.iter().map(|affinity| Relation {
             affinity: affinity.clone(),
             declared_by: None,
             other: self.service_by_name(&affinity.service).map(|other| other.id),
         });
-        own.chain(self.relations_to(service, AffinityKind::Apart)).collect()
+        // A deployment may create the services of a group one after the other.
+        let peers = self.group_candidates(service).into_iter().filter(|it| it.id != service.id);
+        let peers = peers.map(|peer| Relation {
+            affinity: Affinity {
+                kind: AffinityKind::Apart,
+                service: peer.spec.name.clone(),
+                label: None,
+                is_preference: true,
+            },
+            declared_by: None,
+            other: Some(peer.id),
+        });
+        own.chain(self.relations_to(service, AffinityKind::Apart)).chain(peers).collect()
     }
 
     /// The affinities of one kind by which other services name this one.

@@ -44,6 +44,9 @@ pub struct ServicePlan {
     /// What is done about a new task for which no node has the memory.
     #[serde(default, with = "Added::<10, 421>")]
     pub shortage: Option<String>,
+    /// The replica group that the service is in after the change, in words for the user.
+    #[serde(default, with = "Added::<11, 151>")]
+    pub replica_group: Option<String>,
 }
 
 /// A route of Traefik's labels that appears, changes or goes.
@@ -107,6 +110,29 @@ pub struct NodeLoss {
     /// The DNS records that the user would have to change, in sentences.
     #[serde(default, with = "Added::<10, 821>")]
     pub records: Vec<String>,
+    /// The replica groups that have a member running on the node.
+    #[serde(default, with = "Added::<11, 152>")]
+    pub replica_groups: Vec<GroupLoss>,
+}
+
+/// What the absence of a node means for one replica group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupLoss {
+    /// How many members remain, in words for the user.
+    pub text: String,
+    /// Why a reboot of the node would now exceed the group's disruption budget.
+    pub obstacle: Option<String>,
+    /// Waiting does not remove the obstacle.
+    pub is_lasting: bool,
+}
+
+/// What is left of a volume's data in the other members of its replica group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberLoss {
+    /// How many members remain and what to do, in words for the user.
+    pub text: String,
+    /// The user has declared the group, so the other members are known to have the data.
+    pub is_declared: bool,
 }
 
 impl NodeLoss {
@@ -126,4 +152,7 @@ pub struct LostVolume {
     pub failover_to: Option<String>,
     /// When the last backup was finished.
     pub backup_at: Option<Timestamp>,
+    /// Set if other members of the volume's replica group would still serve.
+    #[serde(default, with = "Added::<11, 153>")]
+    pub member: Option<MemberLoss>,
 }

@@ -27,6 +27,9 @@ pub struct HeldVolume {
     pub used_by: Vec<String>,
     pub size_bytes: Option<u64>,
     pub rescue: Rescue,
+    /// Set if the node is lost, and other members of the volume's replica group serve.
+    #[serde(default, with = "crate::codec::Added::<11, 154>")]
+    pub member: Option<super::MemberLoss>,
 }
 
 /// Where a volume's data comes from once its node is replaced.

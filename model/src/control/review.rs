@@ -1,5 +1,6 @@
 //! Changes that the leader judges before they are made, and its verdict.
 
+use crate::codec::Added;
 use crate::stack::Item;
 use crate::traefik::TraefikSettings;
 use crate::volume::VolumePolicy;
@@ -41,11 +42,27 @@ pub struct Review {
     pub refusal: Option<String>,
     /// What the user should know if the change is made.
     pub warnings: Vec<String>,
+    /// Why a drain could not finish without exceeding the disruption budget of a replica group.
+    /// `force` does not clear this; only the timeout 0 overrides it.
+    #[serde(default, with = "Added::<11, 155>")]
+    pub group_refusal: Option<String>,
+    /// The tasks that a running drain can't stop yet, because their replica groups lack members.
+    #[serde(default, with = "Added::<11, 156>")]
+    pub group_waits: Vec<GroupWait>,
+}
+
+/// A task that keeps running until another member of its replica group is available.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupWait {
+    /// The task's name, such as `db.2`.
+    pub task: String,
+    /// The member that it waits for, and how to override that.
+    pub reason: String,
 }
 
 impl Review {
     /// Allows the change.
     pub const fn warn(warnings: Vec<String>) -> Self {
-        Self { refusal: None, warnings }
+        Self { refusal: None, warnings, group_refusal: None, group_waits: Vec::new() }
     }
 }

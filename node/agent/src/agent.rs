@@ -138,14 +138,14 @@ impl Agent {
             let (state, session_state) = watch::channel(SessionState::Searching);
             let tracker = TaskTracker::new();
             if let Some(network) = options.network {
-                let shared = tasks.shared();
-                let lease = shared.lease.clone();
-                let clock = Arc::clone(&shared.clock);
+                let (lease, clock) = (tasks.shared().lease.clone(), tasks.shared().clock.clone());
                 let lease = netfeed::follow_lease(lease, clock, Arc::clone(&network.sink));
+                let own = tasks.clone();
                 let feed = FeedLoop {
                     connector: Arc::clone(&options.connector),
                     network,
                     session: session_state.clone(),
+                    managers: Box::new(move || own.managers().list()),
                 };
                 tracker.spawn(cancel.clone().run_until_cancelled_owned(lease).boxed());
                 tracker.spawn(cancel.clone().run_until_cancelled_owned(feed.run()).boxed());

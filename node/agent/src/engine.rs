@@ -601,6 +601,9 @@ fn error(err: EngineError) -> RuntimeError {
     if let EngineError::Start { exit_code, .. } = err {
         return RuntimeError::Start { exit_code, reason };
     }
+    if let EngineError::Unkillable { .. } = err {
+        return RuntimeError::Unkillable { reason };
+    }
     if let EngineError::VolumeWithheld { .. }
     | EngineError::StrayWriter { .. }
     | EngineError::PluginAbsent { .. } = err

@@ -402,6 +402,7 @@ impl LocalTask {
 
     /// The running container has exited, although the managers did not ask for that.
     pub fn exited(&mut self, task: &Task, exit: Exit, has_lease: bool, now: Now) {
+        self.status.is_unkillable = false;
         let excuse = excuse(&exit, false, has_lease);
         self.judge_exit(task, exit, excuse, now);
     }
@@ -503,11 +504,26 @@ impl LocalTask {
     pub fn stopped(&mut self, task: &Task, exit: &Exit, now: Now) {
         let Some(id) = self.container() else { return };
         self.status.container = Some(exit.status(id));
+        if std::mem::take(&mut self.status.is_unkillable) {
+            self.status.err.clear();
+        }
         let end =
             End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, excused: false };
         let verdict = self.history.judge(&task.spec.restart, &end);
         let state = HeldState::Exited { end, verdict, restart_at: now.instant };
         self.held = Some(Held { id, state });
+    }
+
+    /// Says so if the container, whose stop has taken `waited`, was killed after its grace period.
+    pub(crate) fn note_kill(&mut self, task: &Task, exit: &Exit, waited: Duration) {
+        const KILLED: i32 = 128 + 9;
+        let grace = task.spec.container.stop_grace_period();
+        let is_by_stop = exit.exit_code == KILLED && !exit.oom_killed && !exit.fenced;
+        if is_by_stop && !grace.is_zero() && waited >= grace {
+            self.status.err = format!(
+                "killed after its grace period of {grace:?}, because it did not exit on its stop signal"
+            );
+        }
     }
 }
 

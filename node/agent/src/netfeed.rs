@@ -1,9 +1,9 @@
 //! The network feed: takes the node's network state from the leader, has it applied, and reports
 //! the version in force.
 //!
-//! It follows the session: the manager that a session is open with is the leader. Without one the
-//! last state stays in force; after a restart of the daemon it is brought into force again before
-//! tasks are.
+//! It follows the session: the manager that a session is open with is the leader. Without one, the
+//! node asks the other managers to relay the feed. Until one does, the last state stays in force;
+//! after a restart of the daemon it is brought into force again before tasks are.
 
 use crate::clock::AgentClock;
 use crate::lease::Lease;
@@ -16,10 +16,11 @@ use shoal_backoff::Backoff;
 use shoal_model::ingress::{ProxyReport, REPORT_PERIOD};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
 use shoal_model::rpc::Method;
+use shoal_model::session::ManagerPeer;
 use shoal_model::survey::SurveyAnswer;
 use shoal_model::{TaskId, Version};
 use shoal_transport::feed::{Feed, follow_leader};
-use shoal_transport::{Connector, RpcSender, RpcStream, StreamError};
+use shoal_transport::{Connector, Expect, RpcSender, RpcStream, StreamError};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,6 +28,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};
+
+/// How long a node has no session before it asks for a relayed feed, and how long it waits for each
+/// manager. An election takes less.
+const RELAY_PERIOD: Duration = Duration::from_secs(2);
 
 /// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
@@ -119,6 +124,7 @@ pub(crate) struct FeedLoop {
     pub(crate) connector: Arc<dyn Connector>,
     pub(crate) network: AgentNetwork,
     pub(crate) session: watch::Receiver<SessionState>,
+    pub(crate) managers: Box<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>,
 }
 
 impl FeedLoop {
@@ -133,6 +139,7 @@ impl FeedLoop {
                 biased;
                 is_removed = removal => is_removed,
                 () = following => false,
+                () = self.follow_relays() => false,
             };
             if !is_removed {
                 return;
@@ -141,6 +148,33 @@ impl FeedLoop {
             self.clear().await;
             if self.session.changed().await.is_err() {
                 return;
+            }
+        }
+    }
+
+    /// Gets the feed through another manager whenever this node has no session.
+    async fn follow_relays(&self) {
+        let mut session = self.session.clone();
+        while session.wait_for(|state| *state == SessionState::Searching).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = session.wait_for(|state| *state != SessionState::Searching) => {}
+                never = self.try_relays() => match never {},
+            }
+        }
+    }
+
+    async fn try_relays(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(RELAY_PERIOD).await;
+            // The last leader comes first in the list, and is the one that does not answer.
+            for manager in (self.managers)().iter().rev() {
+                let expect = Expect::listed(manager);
+                let opened = self.connector.open(manager.addr, expect, Method::RelayedNetFeed);
+                if let Ok(Ok(stream)) = tokio::time::timeout(RELAY_PERIOD, opened).await {
+                    let Err(err) = self.exchange(stream, &mut false).await;
+                    debug!(err = &err as &dyn std::error::Error, "a relayed network feed ended");
+                }
             }
         }
     }

@@ -36,6 +36,12 @@ pub enum RuntimeError {
         /// What the task waits for, for the user.
         reason: String,
     },
+    /// The container has not ended after SIGKILL.
+    #[error("{reason}")]
+    Unkillable {
+        /// The error with all its causes, for the user.
+        reason: String,
+    },
     /// The operation may succeed later.
     #[error("{reason}")]
     Unavailable {

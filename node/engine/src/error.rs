@@ -66,6 +66,12 @@ pub enum EngineError {
         /// A sentence that names the object.
         message: String,
     },
+    /// The container has not ended after SIGKILL.
+    #[error(
+        "container {id} was killed but did not exit within {waited:?}; one of its processes may be \
+         stuck in the kernel"
+    )]
+    Unkillable { id: shoal_model::ContainerId, waited: std::time::Duration },
     /// A field of the request is wrong.
     #[error("invalid {field}: {reason}")]
     Invalid {
@@ -191,6 +197,7 @@ impl EngineError {
             Self::NoSuch { .. } | Self::NoNetwork { .. } => ErrorKind::NotFound,
             Self::NameTaken { .. }
             | Self::Conflict { .. }
+            | Self::Unkillable { .. }
             | Self::VolumeWithheld { .. }
             | Self::StrayWriter { .. } => ErrorKind::Conflict,
             Self::AmbiguousPrefix { .. } | Self::BadName { .. } | Self::Invalid { .. } => {

@@ -24,6 +24,10 @@ fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_story() {
         ConditionKind::BackupsReduced,
         ConditionKind::CopyUnknown,
         ConditionKind::DiskFilled,
+        // `replica_groups.sh` and `faulty_nodes.sh` cover these conditions.
+        ConditionKind::ReplicaGroupColocated,
+        ConditionKind::ReplicaGroupWaiting,
+        ConditionKind::TaskUnkillable,
         // `release_table.sh` covers this condition.
         ConditionKind::PathFailing,
     ];

@@ -1,9 +1,11 @@
 //! New versions of services and stacks: deployments, updates, canaries and rollbacks.
 
 mod deployments;
+mod faulty_nodes;
 mod project_files;
 mod release_table;
 mod replacements;
+mod replica_groups;
 mod rollbacks;
 mod rollouts;
 mod stacks;

@@ -100,7 +100,8 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::Session => vec![session()],
         Method::ProlongLease => vec![frames!(victim)],
         Method::Leave => vec![frames!(LeaveRequest::Drain), frames!(LeaveRequest::Gone)],
-        Method::NetFeed => {
+        Method::ForwardedNetFeed => vec![frames!(victim, NetFeedRequest::Hello)],
+        Method::NetFeed | Method::RelayedNetFeed => {
             let version = Version(u64::MAX);
             vec![frames!(NetFeedRequest::Hello, NetFeedRequest::Applied { version })]
         }

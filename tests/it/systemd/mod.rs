@@ -93,6 +93,11 @@ mod long {
     }
 
     #[test]
+    fn root_reboots_take_one_member_of_a_replica_group_at_a_time() {
+        play("replica_group");
+    }
+
+    #[test]
     fn root_no_new_connection_fails_while_all_ingress_nodes_reboot() {
         play("entrance");
     }

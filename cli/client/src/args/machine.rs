@@ -109,7 +109,7 @@ pub(crate) struct RebootArgs {
     /// Only say which services would be away
     #[arg(long)]
     pub(crate) plan: bool,
-    /// Reboot a manager even if the other nodes have no quorum meanwhile
+    /// Reboot even if the managers or a replica group lose their quorum meanwhile
     #[arg(short, long)]
     pub(crate) force: bool,
     /// Names or IDs

@@ -59,6 +59,10 @@ pub(crate) struct SettingFlags {
     /// otherwise 10s; off for the default)
     #[arg(long, value_name = "DURATION")]
     pub(crate) rebalance_after: Option<String>,
+    /// Name of the replica group whose members stop one at a time (default auto, which detects a
+    /// group; off for none)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) replica_group: Option<String>,
     /// Route each client to the same task until the client has been idle for this long (e.g. 10m; 0
     /// to disable)
     #[arg(long, value_name = "DURATION")]

@@ -55,6 +55,7 @@ impl<'a> Follower<'a> {
             return Err(CliError::Refused(format!("node `{name}` was activated during its drain")));
         };
         self.moved.extend(progress.running.iter().cloned());
+        self.unmoved.retain(|task| !progress.waiting.contains_key(task));
         if left > 0 {
             self.unmoved.clone_from(&progress.running);
         } else if !self.unmoved.is_empty() {
@@ -73,8 +74,8 @@ impl<'a> Follower<'a> {
             ("starting elsewhere", &starting, left > 0),
         ];
         let awaited = awaited.iter().filter(|(_, tasks, counts)| *counts && !tasks.is_empty());
-        let parts =
-            Vec::from_iter(awaited.map(|(what, tasks, _)| format!("{what}: {}", names(tasks))));
+        let parts = awaited.map(|(what, tasks, _)| format!("{what}: {}", names(tasks)));
+        let parts = Vec::from_iter(parts.chain(progress.waiting.values().cloned()));
         if !parts.is_empty() {
             let line = parts.join("; ");
             if line != std::mem::replace(&mut self.last_line, line.clone()) {
@@ -97,6 +98,12 @@ impl<'a> Follower<'a> {
                     names(jobs)
                 ),
             });
+        } else if !progress.unkillable.is_empty() {
+            return Err(CliError::Refused(format!(
+                "node `{name}` is not empty, because these tasks have not ended after SIGKILL: {}. \
+                 Repair the storage that they wait for, or reboot the machine",
+                names(&progress.unkillable)
+            )));
         } else if !progress.unrestartable.is_empty() {
             return Err(CliError::Refused(format!(
                 "node `{name}` is not empty, because these tasks can't be restarted, and still run: \

@@ -14,7 +14,7 @@ use crate::commands::print;
 use crate::connection::login::LOGIN_PAUSE;
 use crate::error::{CliError, Result};
 use crate::render::node_loss;
-use shoal_wire::docker::node::Node;
+use shoal_wire::docker::node::{Node, NodeState};
 use std::time::Duration;
 
 /// The longest wait for a machine to boot. Servers can check their memory and their disks for
@@ -89,12 +89,38 @@ async fn check_quorum(cluster: &Cluster, node: &Node, force: bool) -> Result<()>
     }
 }
 
+/// Waits until the replica groups can spare the node's members.
+async fn await_replica_groups(cluster: &Cluster, node: &Node, force: bool) -> Result<()> {
+    const OVERRIDE: &str = "use --force to reboot it anyway";
+    // The members on a node that is down are missing already.
+    if force || cluster.node(&node.id).await?.status.state != NodeState::Ready {
+        return Ok(());
+    }
+    let mut told = None;
+    let verdict = wait_for("the replica groups", RECOVERY_MAX, async || {
+        let groups = what_if(cluster, node).await?.replica_groups;
+        let worst = groups.into_iter().filter_map(|it| Some((it.lasting, it.obstacle?))).max();
+        match worst {
+            None => Ok(Ok(())),
+            Some((true, why)) => Ok(Err(CliError::Refused(format!("{why}: {OVERRIDE}")))),
+            Some((false, why)) => {
+                if told.replace(why.clone()).as_ref() != Some(&why) {
+                    say(&name(node), &format!("waiting, because {why}; {OVERRIDE}"));
+                }
+                Err(CliError::Refused(why))
+            }
+        }
+    });
+    verdict.await?
+}
+
 async fn reboot_one(
     cluster: &Cluster,
     baseline: &Baseline,
     (node, machine): (&Node, &Machine),
     force: bool,
 ) -> Result<()> {
+    await_replica_groups(cluster, node, force).await?;
     announce_absences(cluster, node).await;
     let key = cluster.unlock_key(node).await?;
     let had_failed = cluster.has_failed_proxy(node).await;
@@ -102,6 +128,8 @@ async fn reboot_one(
     // Read the boot id again now. The machine may have rebooted since the login, and that must not
     // be taken for the reboot that is ordered here.
     let old_boot = machine.run("read its boot id", "cat /proc/sys/kernel/random/boot_id").await?;
+    // Leaving the ingress can take minutes, in which another member may have failed.
+    await_replica_groups(cluster, node, force).await?;
     check_quorum(cluster, node, force).await?;
     machine.say(&format!("rebooting {}", machine.destination()));
     // The delay lets this command report its success before the shutdown ends the connection.

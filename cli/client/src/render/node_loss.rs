@@ -24,8 +24,9 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     let services = loss.services.iter().filter_map(service);
     let volumes = loss.volumes.iter().map(|other| volume(other, now));
     let sites = loss.sites.iter().map(|host| format!("site {host} goes down"));
+    let groups = loss.replica_groups.iter().map(|group| group.text.clone());
     let mut lines: Vec<_> =
-        [quorum].into_iter().chain(sites).chain(services).chain(volumes).collect();
+        [quorum].into_iter().chain(sites).chain(groups).chain(services).chain(volumes).collect();
     lines.extend(loss.other_data.iter().map(|data| format!("{data} IS LOST: it has no backup")));
     if lines.len() == 1 {
         lines.push("no service loses all replicas, and no volume has its data there".to_owned());
@@ -60,6 +61,7 @@ pub(crate) fn during_reboot(loss: &NodeLoss) -> Vec<String> {
         lines.push("no service will be away".to_owned());
     }
     lines.extend(loss.sites.iter().map(|host| escaped(&format!("site {host} will be AWAY too"))));
+    lines.extend(loss.replica_groups.iter().map(|group| escaped(&group.text)));
     if !loss.keeps_quorum && !loss.only_node {
         lines.push(
             "the cluster will have no quorum, so nothing can be changed meanwhile".to_owned(),
@@ -101,10 +103,15 @@ fn volume(volume: &LostVolume, now: Timestamp) -> String {
         copy.map(|(node, age)| format!("has a copy on {node} that is {age} old")),
         age(&volume.backup_at).map(|age| format!("has a backup that is {age} old")),
     ];
-    match Vec::from_iter(left.into_iter().flatten()).join(", and ").as_str() {
-        "" => format!("volume {} IS LOST: it has no copy and no backup", volume.name),
-        left => format!("volume {} {left}", volume.name),
-    }
+    let is_replicated = volume.member.as_ref().is_some_and(|member| member.declared);
+    let left = Vec::from_iter(left.into_iter().flatten()).join(", and ");
+    let fate = match left.as_str() {
+        "" if is_replicated => "has no copy and no backup",
+        "" => "IS LOST: it has no copy and no backup",
+        left => left,
+    };
+    let member = volume.member.as_ref().map(|member| format!("; {}", member.text));
+    format!("volume {} {fate}{}", volume.name, member.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -110,6 +110,7 @@ fn notes(plan: &ServicePlan) -> impl Iterator<Item = String> {
         plan.starts_run.then(|| "the job runs now".to_owned()),
         next_run.map(|at| format!("next run: {}", local_time::absolute(at))),
         plan.shortage.clone(),
+        plan.replica_group.clone(),
         plan.obstacle.as_ref().map(|why| format!("does not fit: {why}")),
         plan.unfinished
             .then(|| "the plan ends here: the update has too many steps to simulate".to_owned()),

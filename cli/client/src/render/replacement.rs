@@ -47,13 +47,17 @@ fn volume(volume: &HeldVolume, is_lost: bool, now: Timestamp) -> String {
         Rescue::PerNode => {
             "STARTS EMPTY on the new machine, because its service is global".to_owned()
         }
+        Rescue::Stranded if volume.member.as_ref().is_some_and(|member| member.declared) => {
+            "has no usable copy and no backup".to_owned()
+        }
         Rescue::Stranded if is_lost => {
             "IS LOST: it has no usable copy and no backup; its tasks wait, and do not start empty"
                 .to_owned()
         }
         Rescue::Stranded => "STAYS BEHIND; its tasks wait, and do not start empty".to_owned(),
     };
-    format!("volume {} ({users}{}) {fate}", volume.name, size.unwrap_or_default())
+    let member = volume.member.as_ref().map(|it| format!("; {}", it.text)).unwrap_or_default();
+    format!("volume {} ({users}{}) {fate}{member}", volume.name, size.unwrap_or_default())
 }
 
 #[cfg(test)]

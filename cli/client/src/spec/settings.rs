@@ -21,6 +21,7 @@ impl SettingFlags {
         set(&mut to.cpu_shares, self.cpu_shares);
         set(&mut to.down_limit_ms, read("--down-limit", &self.down_limit, MILLISECONDS)?);
         set(&mut to.rebalance, self.rebalance);
+        set(&mut to.replica_group, self.replica_group.clone());
         let after = &self.rebalance_after;
         switch(&mut to.rebalance_after_ms, "--rebalance-after", after, MILLISECONDS)?;
         let deadline = read("--update-deadline", &self.update_deadline, MILLISECONDS_OR_ZERO)?;

@@ -60,6 +60,8 @@ objects! {
         /// The services that the tasks never share a place with. This binds those services too.
         apart: Vec<Affinity>,
         together: Option<Together>,
+        /// The name of the service's replica group, or `off`. Without it, a group is detected.
+        replica_group: Option<String>,
         rebalance: Rebalance,
         /// How long a node must be stable before tasks are moved to it.
         rebalance_after_ms: Option<u64>,
@@ -191,6 +193,7 @@ impl ServiceSettings {
         to.plain("shoal.near", &mut self.near, AFFINITIES)?;
         to.plain("shoal.apart", &mut self.apart, AFFINITIES)?;
         to.optional("shoal.together", &mut self.together, Form::plain("data, stack or off"))?;
+        to.optional("shoal.replica-group", &mut self.replica_group, TEXT)?;
         to.plain("shoal.rebalance", &mut self.rebalance, Form::plain("auto or off"))?;
         to.optional("shoal.rebalance-after", &mut self.rebalance_after_ms, MILLISECONDS)?;
         to.optional("shoal.update-deadline", &mut self.update_deadline_ms, MILLISECONDS_OR_ZERO)?;

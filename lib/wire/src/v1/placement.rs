@@ -80,6 +80,26 @@ objects! {
         state_backup_at: Option<String>,
         /// The DNS records that you would have to change, in sentences.
         records: Vec<String>,
+        /// The replica groups that have a member running on the node.
+        replica_groups: Vec<GroupLoss>,
+    }
+
+    /// What the absence of a node means for one replica group.
+    pub struct GroupLoss {
+        /// How many members remain, in words.
+        text: String,
+        /// Why a reboot of the node would now exceed the group's disruption budget.
+        obstacle: Option<String>,
+        /// Waiting does not remove the obstacle.
+        lasting: bool,
+    }
+
+    /// What is left of a volume's data in the other members of its replica group.
+    pub struct MemberLoss {
+        /// How many members remain and what to do, in words.
+        text: String,
+        /// The group is declared, so the other members are known to have the data.
+        declared: bool,
     }
 
     /// What would be left of a volume.
@@ -93,5 +113,7 @@ objects! {
         failover_node: Option<String>,
         /// When the last backup was finished.
         backup_at: Option<String>,
+        /// Set if other members of the volume's replica group would still serve.
+        member: Option<MemberLoss>,
     }
 }

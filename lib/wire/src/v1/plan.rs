@@ -77,6 +77,9 @@ pub struct ServicePlan {
     /// What is done about a new task for which no node has the memory, by the last measurements.
     #[serde(default)]
     pub shortage: Option<String>,
+    /// The replica group that the service is in after the change, in words.
+    #[serde(default)]
+    pub replica_group: Option<String>,
 }
 
 /// What happens to a service.

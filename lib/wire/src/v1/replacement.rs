@@ -56,6 +56,8 @@ objects! {
         copy_node: Option<String>,
         /// The time of the copy or the backup. What was written later is lost.
         as_of: Option<String>,
+        /// Set if the node is lost, and other members of the volume's replica group serve.
+        member: Option<super::placement::MemberLoss>,
     }
 
     /// A constraint of a service.

@@ -4,6 +4,7 @@ use super::endpoint::{Endpoint, Method};
 use super::volume::Volume;
 use crate::define::with_schema::objects;
 use crate::docker::volume_policy::VolumePolicy;
+use std::collections::BTreeMap;
 
 pub const DRAIN: Endpoint<Warnings, (), NodeDrain> = Endpoint::new(
     Method::Post,
@@ -58,10 +59,15 @@ objects! {
         unrestartable: Vec<String>,
         /// The node's other tasks, which are stopping or about to.
         stopping: Vec<String>,
+        /// The node's tasks that have not ended after SIGKILL.
+        unkillable: Vec<String>,
         /// The replacements that are on their way. They are listed once nothing is `Running`.
         starting: Vec<String>,
         /// The replacements that have found no node, or have crashed.
         failing: Vec<String>,
+        /// The tasks in `Running` that wait for another member of their replica group, each with
+        /// the reason. The timeout does not stop them.
+        waiting: BTreeMap<String, String>,
     }
 
     /// The body of [`CHECK_REMOVAL`].

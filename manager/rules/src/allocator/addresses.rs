@@ -10,8 +10,8 @@ use ipnet::Ipv4Net;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::netstate::EndpointId;
 use shoal_model::network::{AddressLease, Endpoint, NetworkAttachment};
-use shoal_model::{Meta, Network, NetworkId, NodeId};
-use shoal_store::{State, is_reserved};
+use shoal_model::{Meta, Network, NetworkId, NodeId, Task};
+use shoal_store::{State, holds_node, is_reserved};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::Ipv4Addr;
@@ -43,13 +43,38 @@ impl<'a> Addresses<'a> {
         node: NodeId,
         seed: u128,
     ) -> Result<Vec<Endpoint>, AllocationError> {
+        self.endpoints_after(networks, node, seed, None)
+    }
+
+    /// Works like [`Self::endpoints`], but reuses the addresses of `predecessor`, an earlier task
+    /// on the same node, if it still has them or they are free.
+    ///
+    /// # Errors
+    /// See [`AllocationError`].
+    pub fn endpoints_after(
+        &mut self,
+        networks: &[NetworkAttachment],
+        node: NodeId,
+        seed: u128,
+        predecessor: Option<&Task>,
+    ) -> Result<Vec<Endpoint>, AllocationError> {
+        let former = |network_id| {
+            predecessor?.endpoints.iter().find(|it| it.network_id == network_id).map(|it| it.ipv4)
+        };
+        let is_held = predecessor.is_some_and(holds_node);
         let mut given: Vec<Endpoint> = Vec::with_capacity(networks.len());
         for attachment in networks {
-            let book = self.book(attachment.network_id);
-            match book.and_then(|book| Ok((book.take(node, seed)?, book.network))) {
+            let taken = self.book(attachment.network_id).and_then(|book| {
+                let former = former(attachment.network_id);
+                let kept = former.filter(|address| is_held || book.reclaim(node, *address));
+                Ok((kept.map_or_else(|| book.take(node, seed), Ok)?, book.network))
+            });
+            match taken {
                 Ok((address, network)) => given.push(endpoint(network, address, attachment)),
                 Err(err) => {
-                    for endpoint in &given {
+                    for endpoint in
+                        given.iter().filter(|it| !is_held || former(it.network_id).is_none())
+                    {
                         self.put_back(endpoint, node);
                     }
                     return Err(err);
@@ -74,8 +99,8 @@ impl<'a> Addresses<'a> {
         Ok(endpoint(book.network, address, attachment))
     }
 
-    /// The highest address that is neither in use nor leased; else the highest that is leased and
-    /// not used.
+    /// The highest address that is neither in use nor leased, and was not freed lately; else the
+    /// one that has been free longest; else the highest that is leased and not used.
     ///
     /// # Errors
     /// See [`AllocationError`].
@@ -236,6 +261,15 @@ impl Book<'_> {
         // The remainder is less than the length of `free`, so the conversion can't fail.
         let place = usize::try_from(seed % count).unwrap_or(0);
         Ok(free.remove(place))
+    }
+
+    /// Takes an address that the node has had, unless it is in use or leased to another node.
+    fn reclaim(&mut self, node: NodeId, address: Ipv4Addr) -> bool {
+        if !self.is_occupied(address) {
+            return self.claim(node, address).is_ok();
+        }
+        let free = self.free_of(node);
+        free.iter().position(|it| *it == address).map(|index| free.remove(index)).is_some()
     }
 
     fn claim(&mut self, node: NodeId, address: Ipv4Addr) -> Result<(), AllocationError> {
@@ -468,7 +502,7 @@ impl Book<'_> {
     }
 
     fn take_virtual(&mut self) -> Result<Ipv4Addr, AllocationError> {
-        let address = match self.highest_free() {
+        let address = match self.highest_free().or_else(|| self.longest_free()) {
             Some(address) => address,
             None => {
                 let (address, holder) = self.highest_unused().ok_or_else(|| self.exhausted())?;
@@ -480,7 +514,18 @@ impl Book<'_> {
         Ok(address)
     }
 
-    /// The highest address that is neither leased nor virtual.
+    fn longest_free(&mut self) -> Option<Ipv4Addr> {
+        self.network.freed_vips.iter().copied().find(|address| !self.is_occupied(*address))
+    }
+
+    /// Whether the address is leased or virtual.
+    fn is_occupied(&mut self, address: Ipv4Addr) -> bool {
+        let bits = address.to_bits();
+        let below = self.occupied().stretches.range(..=(bits, u32::MAX)).next_back();
+        below.is_some_and(|(_, last)| *last >= bits)
+    }
+
+    /// The highest address that is neither leased nor virtual, and was not freed lately.
     fn highest_free(&mut self) -> Option<Ipv4Addr> {
         let network = self.network;
         let (first, last) = ends(network.subnets.range);
@@ -492,7 +537,9 @@ impl Book<'_> {
             let address = Ipv4Addr::from_bits(place);
             match stretches.peek() {
                 Some((start, end)) if *end >= place => place = start.checked_sub(1)?,
-                _ if is_reserved(network, address) => place = place.checked_sub(1)?,
+                _ if is_reserved(network, address) || network.freed_vips.contains(&address) => {
+                    place = place.checked_sub(1)?
+                }
                 _ => return Some(address),
             }
         }

@@ -4,7 +4,7 @@
 use super::steps::is_one_off;
 use super::{new_volumes, standing};
 use crate::crashes::Crashes;
-use crate::{Moment, implied_job, progress, slow_start};
+use crate::{Moment, group_waits, implied_job, progress, slow_start};
 use shoal_model::control::{MemberView, Phase, ServiceProgress};
 use shoal_model::spec::FailureAction;
 use shoal_model::stack::{
@@ -27,6 +27,8 @@ pub struct Order<'a> {
     /// started.
     observed: Vec<Option<(ServiceProgress, bool)>>,
     positions: BTreeMap<&'a str, usize>,
+    /// For each member, the services that it does not wait for, because they wait for it.
+    bypassed: Vec<BTreeSet<&'a str>>,
     /// A new volume that is being restored. No member is released meanwhile, because any of them
     /// may fail without the service that needs it.
     pub awaited_volume: Option<String>,
@@ -53,7 +55,9 @@ impl<'a> Order<'a> {
         let names = services.iter().map(|service| service.spec.name.as_str());
         let awaited_volume = new_volumes::awaited(state, stack, &services);
         let positions = names.zip(0..).collect();
-        Self { positions, observed: observed.collect(), services, awaited_volume }
+        let members = stack.deployment.members.iter();
+        let bypassed = members.map(|it| bypassed(state, &services, it, now)).collect();
+        Self { positions, bypassed, observed: observed.collect(), services, awaited_volume }
     }
 
     /// Lets the leader add what only it knows to the progress of each observed member.
@@ -86,6 +90,7 @@ impl<'a> Order<'a> {
             let other = *self.positions.get(dependency.service.as_str())?;
             let member = stack.deployment.members.get(other)?;
             match member.stage {
+                _ if self.bypassed.get(index)?.contains(dependency.service.as_str()) => None,
                 // A canary uses the old version of what waits for its promotion.
                 _ if is_deferred(stack, member) => None,
                 Stage::Converged => None,
@@ -157,6 +162,21 @@ impl<'a> Order<'a> {
         });
         views.collect()
     }
+}
+
+/// The services of a replica group whose updates wait for the member, and those that depend on
+/// them. The member does not work, so its fix must not wait for any of these.
+fn bypassed<'a>(
+    state: &'a State,
+    services: &[&'a StackService],
+    member: &Member,
+    now: Moment,
+) -> BTreeSet<&'a str> {
+    let id = member.id.filter(|_| member.stage == Stage::Waiting);
+    let Some(service) = id.and_then(|id| live(state, id)) else { return BTreeSet::new() };
+    let peers = group_waits::waiting_for(state, service, now).into_iter();
+    let names = peers.map(|peer| peer.spec.name.as_str());
+    names.flat_map(|name| dependents(services, name).into_iter().chain([name])).collect()
 }
 
 /// Whether the member waits for the promotion of the deployment's canary.

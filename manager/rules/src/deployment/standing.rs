@@ -8,7 +8,7 @@ use shoal_model::control::{Running, VersionStanding};
 use shoal_model::proof::Proof;
 use shoal_model::service::UpdateState;
 use shoal_model::stack::{DeploymentState, Fate, Member, Role, Stack, Stage, StayReason};
-use shoal_model::{Service, ServiceMode, Timestamp, level};
+use shoal_model::{Service, ServiceMode, TaskState, Timestamp, level};
 use shoal_store::State;
 
 /// What a member runs now. `None` unless the deployment has failed, goes back, or has a canary.
@@ -28,6 +28,9 @@ pub(super) fn of(
     let (runs, note) = match state.service_by_name(&member.name) {
         Some(service) if is_down(state, member, service, now) => {
             (Running::Nothing, "it is down: its new tasks fail, and no old one is left".to_owned())
+        }
+        Some(service) if is_held_back(state, service) => {
+            (Running::Previous, "its update has paused for its replica group".to_owned())
         }
         Some(service) => of_service(stack, member, service),
         None if member.id.is_some() => (Running::Nothing, "removed".to_owned()),
@@ -55,6 +58,20 @@ fn is_down(state: &State, member: &Member, service: &Service, now: Timestamp) ->
         && service.spec.mode != (ServiceMode::Replicated { replicas: 0 })
         && !serving.any(|task| {
             task.spec_version < service.spec_version || proofs.of(task) == Proof::Window
+        })
+}
+
+/// Whether the update of a service in a replica group has paused before it has tried its version.
+fn is_held_back(state: &State, service: &Service) -> bool {
+    let tasks = || state.tasks_by_service(service.id);
+    let mut new = tasks().filter(|task| task.spec_version >= service.spec_version);
+    service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Paused)
+        && state.replica_group(service).is_some()
+        && tasks().any(|task| serves(state, task))
+        && new.all(|task| {
+            let status = &task.status;
+            status.state <= TaskState::Ready
+                || (status.state == TaskState::Shutdown && status.exits.is_empty())
         })
 }
 
@@ -93,6 +110,12 @@ fn of_service(stack: &Stack, member: &Member, service: &Service) -> (Running, St
         (_, Some(UpdateState::RollbackStarted)) => noted(Running::Both, "its rollback goes on"),
         (_, Some(UpdateState::RollbackPaused)) => noted(Running::Both, "its rollback has paused"),
         (Some(Fate::Returns), _) => noted(Running::Previous, "rolled back"),
+        // A rollback that a user asks for has an author.
+        (_, Some(UpdateState::RollbackCompleted))
+            if !is_as_released && service.history.author.is_none() =>
+        {
+            noted(Running::Previous, "rolled back")
+        }
         _ if !is_as_released => changed_by_hand,
         (Some(Fate::Stays(why)), Some(UpdateState::Paused)) => {
             (Running::Both, format!("its update has paused; {why}"))

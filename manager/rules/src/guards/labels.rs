@@ -27,7 +27,7 @@ pub(super) fn review(state: &State, settings: &TraefikSettings) -> Review {
              --traefik-labels` lists the routes and asks. In a request, accept them with `Shoal.TraefikReviewed`."
         )
     });
-    Review { refusal, warnings: vec![UNSEEN.to_owned()] }
+    Review { refusal, warnings: vec![UNSEEN.to_owned()], ..Review::default() }
 }
 
 /// The name of each open route, with its target and its guards.

@@ -13,19 +13,26 @@ mod stacks;
 mod volumes;
 
 use crate::lookups::Lookups;
+use shoal_model::Timestamp;
 use shoal_model::control::{PlannedChange, Review};
 use shoal_store::State;
 
 /// Judges a change. An object that does not exist gets no objection, as the change itself reports
 /// that.
-pub fn review(state: &State, lookups: &Lookups, change: &PlannedChange, force: bool) -> Review {
+pub fn review(
+    state: &State,
+    lookups: &Lookups,
+    change: &PlannedChange,
+    force: bool,
+    now: Timestamp,
+) -> Review {
     let mut review = match change {
-        PlannedChange::Drain(id) => nodes::drain(state, *id),
+        PlannedChange::Drain(id) => nodes::drain(state, *id, now),
         PlannedChange::RemoveNode(id) => Review::warn(nodes::removal_warnings(state, lookups, *id)),
         PlannedChange::RemoveMachine { id, purge } => {
             let refusal = nodes::machine_refusal(state, *id, *purge)
                 .or_else(|| nodes::records_refusal(state, lookups, *id));
-            Review { refusal, warnings: Vec::new() }
+            Review { refusal, ..Review::default() }
         }
         PlannedChange::TraefikLabels(settings) => labels::review(state, settings),
         PlannedChange::Stack { services, names } => {

@@ -1,10 +1,11 @@
 //! What the drain or the removal of a node means for the data on it, and for its visitors.
 
 use crate::entrance::sole_way_in;
+use crate::group_waits;
 use crate::host_paths::holders;
 use crate::lookups::{Advice, Fate, Lookups, advise_without};
-use shoal_model::control::Review;
-use shoal_model::{NodeId, NodeState, Volume};
+use shoal_model::control::{GroupWait, Review};
+use shoal_model::{NodeId, NodeState, Timestamp, Volume};
 use shoal_store::State;
 
 /// The volumes on a node that replicas of services are bound to. The task of a global service does
@@ -16,7 +17,7 @@ pub fn held_volumes(state: &State, id: NodeId) -> impl Iterator<Item = &Volume> 
     })
 }
 
-pub(super) fn drain(state: &State, id: NodeId) -> Review {
+pub(super) fn drain(state: &State, id: NodeId, now: Timestamp) -> Review {
     let node = state.node_name(id);
     let mut lines = String::new();
     let mut warnings = Vec::new();
@@ -49,7 +50,11 @@ pub(super) fn drain(state: &State, id: NodeId) -> Review {
              tasks until the node is activated."
         )
     });
-    Review { refusal, warnings }
+    let group_refusal = group_waits::drain_refusal(state, id, now.into());
+    let group_waits = group_waits::waits_on(state, id, now.into())
+        .into_iter()
+        .map(|wait| GroupWait { task: wait.task.name(), reason: wait.describe(state).to_string() });
+    Review { refusal, warnings, group_refusal, group_waits: group_waits.collect() }
 }
 
 /// The warnings about a node's removal, which the user reads once it is done.

@@ -4,6 +4,7 @@
 use super::nodes::spare_data;
 use crate::host_paths::holders;
 use crate::lookups::{Lookups, advise_without};
+use crate::replica_group;
 use crate::volumes::changes::backup_as_of;
 use crate::volumes::failover::{self, Failover};
 use crate::volumes::placement::mates;
@@ -20,12 +21,12 @@ use std::path::Path;
 const SYSTEM_PATHS: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
 
 /// What it takes to replace the node.
-pub fn plan(state: &State, lookups: &Lookups, node: &Node) -> Replacement {
+pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Replacement {
     let is_lost = state.ready_node(node.id).is_none();
     let held = state
         .volumes_by_node(node.id)
         .filter(|volume| volume.materialized && !volume.is_shared() && !volume.status.awaits_data);
-    let mut volumes: Vec<_> = held.map(|volume| describe(state, volume, is_lost)).collect();
+    let mut volumes: Vec<_> = held.map(|volume| describe(state, volume, is_lost, now)).collect();
     volumes.sort_by(|one, other| one.name.cmp(&other.name));
     let folders = folders(state, node.id);
     let mut notes = notes(state, node.id, &volumes);
@@ -63,7 +64,7 @@ pub fn plan(state: &State, lookups: &Lookups, node: &Node) -> Replacement {
     Replacement { is_lost, volumes, pins: pins(state, node), notes, refusal }
 }
 
-fn describe(state: &State, volume: &Volume, is_lost: bool) -> HeldVolume {
+fn describe(state: &State, volume: &Volume, is_lost: bool, now: Timestamp) -> HeldVolume {
     let used_by = volume.users(state.services().map(|service| &**service));
     let is_bound = volume.bound_slots.iter().any(|key| key.slot > 0);
     let rescue = if !is_bound && !used_by.is_empty() {
@@ -76,7 +77,8 @@ fn describe(state: &State, volume: &Volume, is_lost: bool) -> HeldVolume {
         Rescue::Move
     };
     let size_bytes = volume.status.size_bytes;
-    HeldVolume { id: volume.id, name: volume.name.clone(), used_by, size_bytes, rescue }
+    let member = replica_group::member_loss(state, volume, now).filter(|_| is_lost);
+    HeldVolume { id: volume.id, name: volume.name.clone(), used_by, size_bytes, rescue, member }
 }
 
 /// The newest data that is left. The volumes of a task all come from copies, or all from backups.
@@ -117,6 +119,19 @@ fn last_backup(state: &State, volume: &Volume) -> Option<Timestamp> {
 
 fn obstacle(volume: &HeldVolume, is_lost: bool) -> Option<String> {
     let name = &volume.name;
+    if let Some(member) = &volume.member {
+        let risk = match volume.rescue {
+            Rescue::Failover { .. } | Rescue::Restore { .. } => {
+                "would go back to older data than its peers have, which can break a replicated database"
+            }
+            _ => "has no usable copy and no backup",
+        };
+        return Some(format!(
+            "volume `{name}` {risk}. {}. To reset it, add the new machine with `shoal machine add`, \
+             reset it with `--node NEW --node-is-off`, and run this command again",
+            member.text
+        ));
+    }
     match volume.rescue {
         Rescue::PerNode => Some(format!(
             "volume `{name}` would start empty, because {} is a global service: to take the data along, \

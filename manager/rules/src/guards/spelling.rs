@@ -7,7 +7,8 @@ const PREFIX: &str = "shoal.";
 /// `shoal_wire::docker::settings` reads them.
 const SETTINGS: &str = "apart autoscale cloud-metadata cpu-shares devices down-limit drain-timeout \
     expose follow-image judge liveness near on-partition overlap privileged promote-after readiness \
-    rebalance rebalance-after routes schedule secret-env shm-size sticky time-zone update-deadline";
+    rebalance rebalance-after replica-group routes schedule secret-env shm-size sticky time-zone \
+    update-deadline";
 
 /// Names the setting that the label was probably meant to be.
 pub(super) fn warning(label: &str) -> Option<String> {

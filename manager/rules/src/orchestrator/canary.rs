@@ -26,6 +26,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, canary: Canary) -> Pass {
         service,
         versions,
         down_nodes: DownNodes::clone(&inputs.down_nodes),
+        members: inputs.members.clone(),
         ..*inputs
     };
     let old = side(&stable, 0..=canary.stable_version);

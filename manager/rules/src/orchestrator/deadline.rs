@@ -5,6 +5,7 @@ use super::ports;
 use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
 use super::version::is_current;
 use crate::slow_start::{DEADLINE_DEFAULT, start_period};
+use crate::task::broken_path;
 use shoal_model::service::UpdateStatus;
 use shoal_model::time::human_duration;
 use shoal_model::{Service, Task, TaskState};
@@ -110,7 +111,10 @@ pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
     let cause = match obstacle(inputs.state, inputs.service, inputs.now) {
         Some(Obstacle::Stuck(task)) => with_error(task, "is stuck"),
         Some(Obstacle::Starting(task)) => with_error(task, "is not serving"),
-        Some(Obstacle::Unproven(_)) | None => String::new(),
+        Some(Obstacle::Unproven(task)) => {
+            broken_path(inputs.state, task).map(|why| format!(": {why}")).unwrap_or_default()
+        }
+        None => String::new(),
     };
     format!("no progress within the deadline of {deadline:?}{cause}")
 }

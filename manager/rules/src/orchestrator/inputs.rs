@@ -2,15 +2,19 @@
 
 use super::version::generation;
 use crate::judge::ReleaseVerdict;
+use crate::proof::Proofs;
+use crate::replica_group::Members;
 use crate::task::{
     fence_after_down, is_on_down_node, is_released, limit_after_down, longest_fence_timeout,
 };
+pub(super) use crate::task::{is_live, is_serving, is_wanted};
 use crate::{IdSource, Moment};
 use shoal_model::spec::OnPartition;
-use shoal_model::{NodeId, NodeState, Service, Task, TaskId, TaskState, fence, level};
+use shoal_model::{NodeId, NodeState, Service, Task, TaskId, fence, level};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +32,8 @@ pub struct LeaderMemory<'a> {
     pub verdict: ReleaseVerdict,
     /// The tasks that must follow their group, or written project files, to another node.
     pub stragglers: &'a BTreeSet<TaskId>,
+    /// The tasks of other services that the same pass stops.
+    pub stopping: &'a BTreeSet<TaskId>,
 }
 
 impl LeaderMemory<'_> {
@@ -37,6 +43,7 @@ impl LeaderMemory<'_> {
         down_for: &BTreeMap::new(),
         verdict: ReleaseVerdict::NoObjection,
         stragglers: &BTreeSet::new(),
+        stopping: &BTreeSet::new(),
     };
 }
 
@@ -48,6 +55,9 @@ pub(crate) struct Inputs<'a> {
     pub(crate) steady_for: Option<Duration>,
     pub(crate) verdict: ReleaseVerdict,
     pub(crate) stragglers: &'a BTreeSet<TaskId>,
+    pub(crate) stopping: &'a BTreeSet<TaskId>,
+    /// The members of the service's replica group, if it is in one.
+    pub(crate) members: Option<Rc<Members<'a>>>,
     pub(crate) ids: &'a dyn IdSource,
     pub(crate) down_nodes: DownNodes<'a>,
     /// The spec versions of the tasks that the decision is about: all, except during a canary.
@@ -59,11 +69,28 @@ impl<'a> Inputs<'a> {
         state: &'a State,
         service: &'a Service,
         now: Moment,
-        LeaderMemory { steady_for, down_for, verdict, stragglers }: LeaderMemory<'a>,
+        LeaderMemory { steady_for, down_for, verdict, stragglers, stopping }: LeaderMemory<'a>,
         ids: &'a dyn IdSource,
     ) -> Self {
         let (down_nodes, versions) = (DownNodes::new(state, service, now, down_for), 0..=u64::MAX);
-        Self { state, service, now, steady_for, verdict, stragglers, ids, down_nodes, versions }
+        let members = Members::of(state, service, now).map(Rc::new);
+        Self {
+            state,
+            service,
+            now,
+            steady_for,
+            verdict,
+            stragglers,
+            stopping,
+            members,
+            ids,
+            down_nodes,
+            versions,
+        }
+    }
+
+    pub(super) const fn proofs(&self) -> Proofs<'a> {
+        Proofs { state: self.state, service: self.service, now: self.now }
     }
 
     /// The tasks that the decision is about.
@@ -188,17 +215,4 @@ impl<'a> DownNodes<'a> {
         }
         self.of(task) == NodePresence::Lost
     }
-}
-
-pub(crate) const fn is_wanted(task: &Task) -> bool {
-    matches!(task.desired, TaskState::Ready | TaskState::Running)
-}
-
-pub(crate) const fn is_live(task: &Task) -> bool {
-    is_wanted(task) && !task.status.state.is_terminal()
-}
-
-/// Whether the task served at its node's last report, and is to stay.
-pub(crate) fn is_serving(task: &Task) -> bool {
-    is_live(task) && task.status.state == TaskState::Running && task.status.ready
 }

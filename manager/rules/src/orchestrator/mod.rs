@@ -2,10 +2,12 @@
 //! one task. Nothing else starts, stops or replaces the task of a slot.
 //!
 //! * `replicated` and `global` decide which slots there must be.
-//! * `planner` decides one slot, from the facts in `slot`, `reason`, `proof` and `version`.
+//! * `planner` decides one slot, from the facts in `slot`, `reason` and `version`.
 //! * `turns` and `updater` choose the slots in which a planned replacement or an update goes on.
+//! * `budget` holds a planned stop back while a replica group lacks another member.
 //! * `desired` has the actions that change a desired state.
 
+mod budget;
 mod canary;
 mod cron;
 mod deadline;
@@ -19,7 +21,6 @@ mod oversized;
 mod planner;
 mod ports;
 mod progress;
-mod proof;
 mod reason;
 mod replicated;
 mod restart;
@@ -29,14 +30,15 @@ mod updater;
 mod version;
 
 use crate::expansion;
+pub use crate::proof::Proofs;
 use crate::{IdSource, Moment, Pass, implied_job};
+pub use budget::stopped_task;
 pub use deadline::outlook;
 pub use desired::remove;
 pub use inputs::{DownNodes, LeaderMemory, NodePresence};
 use inputs::{Inputs, ReplicaKey, is_live};
 pub use ports::missed_port;
 pub use progress::{ATTEMPTS_PER_SLOT, Obstacle, obstacle};
-pub use proof::Proofs;
 pub(crate) use reason::{Reason, eviction};
 pub use restart::ended_badly;
 use shoal_model::{Service, ServiceMode, Task, TaskState};
@@ -103,7 +105,11 @@ fn plan_tasks(inputs: &Inputs<'_>) -> Pass {
 fn evict(inputs: &Inputs<'_>, mut pass: Pass) -> Pass {
     let placed = inputs.tasks().filter(|task| is_live(task) && holds_node(task));
     let evicted = placed.filter(|task| eviction(inputs.state, task, inputs.now).is_some());
-    pass.actions.extend(evicted.map(|task| desired::stop(inputs, task)));
+    for task in evicted {
+        if !budget::holds(inputs, task, &mut pass) {
+            pass.actions.push(desired::stop(inputs, task));
+        }
+    }
     pass
 }
 

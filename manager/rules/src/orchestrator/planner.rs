@@ -6,16 +6,17 @@
 //! given up. [`turns`](super::turns) and the [`updater`](super::updater) only choose which slots
 //! have their turn.
 
+use super::budget;
 use super::desired::{start, stop};
 use super::inputs::{Inputs, NodePresence, is_serving};
 use super::new_task::TaskFactory;
-use super::proof::is_watched;
 use super::reason::{Reason, may_finish, presence};
 use super::restart::{self, RestartDecision};
 use super::slot::{Slot, Vacancy, standing};
 use super::version::{is_updating, keeps_versions};
 use crate::Pass;
-use crate::task::{is_lost, orphan};
+use crate::proof::is_watched;
+use crate::task::{is_behind_broken_path, is_lost, orphan};
 use shoal_model::proof::Proof;
 use shoal_model::spec::OnPartition;
 use shoal_model::{Availability, NodeState, Task, TaskState, Timestamp};
@@ -149,6 +150,11 @@ impl<'a> Planner<'a, '_> {
             if let Some(Reason::Evicted(left)) = reason {
                 self.pass.wake_after(left);
             }
+            if let Some(left) =
+                restart::rescheduled_after(self.inputs, task).filter(|_| reason.is_none())
+            {
+                self.pass.wake_after(left);
+            }
             let is_useless = match reason {
                 Some(Reason::NodeLost) if task.runs_at_most_once() => {
                     let why = "its node was unreachable for 10 minutes";
@@ -156,7 +162,8 @@ impl<'a> Planner<'a, '_> {
                     false
                 }
                 Some(Reason::NodeLost) => !self.is_stranded(task),
-                Some(Reason::Forced) => true,
+                Some(Reason::Faulty) => true,
+                Some(Reason::Forced) => !budget::holds(self.inputs, task, self.pass),
                 Some(_) if task.of_job && task.desired == TaskState::Running => !may_finish(task),
                 Some(_) => task.status.state < TaskState::Running,
                 None => false,
@@ -200,7 +207,11 @@ impl<'a> Planner<'a, '_> {
         let Some(kept) = outdated.iter().find(|it| is_serving(it.task)).or(outdated.first()) else {
             return;
         };
-        let serves = |task: &Task| is_serving(task) && !inputs.is_on_down_node(task);
+        let serves = |task: &Task| {
+            is_serving(task)
+                && !inputs.is_on_down_node(task)
+                && !is_behind_broken_path(inputs.state, task)
+        };
         for old in &outdated {
             let others = || self.live.iter().filter(|it| it.task.id != old.task.id);
             let is_only_server = serves(old.task) && !others().any(|it| serves(it.task));
@@ -253,7 +264,8 @@ impl<'a> Planner<'a, '_> {
     fn rank(&self, task: &Task) -> impl Ord + use<> {
         let is_trusted = !is_watched(task) || self.inputs.proofs().of(task) > Proof::None;
         let may_run = task.desired == TaskState::Running && holds_node(task);
-        (is_serving(task) && is_trusted, may_run, standing(task))
+        let is_reached = !is_behind_broken_path(self.inputs.state, task);
+        (is_serving(task) && is_trusted && is_reached, may_run, standing(task))
     }
 
     /// Takes the next step of each replacement.
@@ -276,7 +288,10 @@ impl<'a> Planner<'a, '_> {
             let new = staying(generation).map(|it| it.task);
             let is_over = match reason {
                 Reason::NodeLost => self.fail_over(old.task, new, generation),
-                _ => new.is_some_and(|new| self.is_moved(new, reason)),
+                _ => {
+                    new.is_some_and(|new| self.is_moved(new, reason))
+                        && !budget::holds(inputs, old.task, self.pass)
+                }
             };
             if is_over {
                 self.has_lost_task |= new.is_none();

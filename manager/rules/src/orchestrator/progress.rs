@@ -2,13 +2,14 @@
 //! reports it.
 
 use super::inputs::{ReplicaKey, is_live, is_serving, is_wanted};
-use super::proof::Proofs;
 use super::restart::ended_badly;
 use super::slot::{Slot, slots};
 use super::version::{is_current, keeps_versions};
 use crate::Moment;
 use crate::home;
+use crate::proof::Proofs;
 use crate::task::placement_admits;
+use crate::task_data::is_abandoned;
 use crate::together::tie_of;
 use shoal_model::proof::Proof;
 use shoal_model::spec::FailureAction;
@@ -261,7 +262,8 @@ impl<'a> Progress<'a> {
 
     /// Tasks of the place that take up room on a reachable node.
     pub(super) fn placed(&self, step: &Step<'a>) -> impl Iterator<Item = &'a Task> {
-        step.tasks.all().filter(|task| holds_node(task) && !self.awaits_lost_node(task))
+        let placed = step.tasks.all().filter(|task| holds_node(task));
+        placed.filter(|task| !self.awaits_lost_node(task) && !is_abandoned(self.state, task))
     }
 
     fn step(&self, place: ReplicaKey, tasks: Slot<'a>) -> Step<'a> {

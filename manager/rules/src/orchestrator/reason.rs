@@ -2,8 +2,10 @@
 //! and [`slot`](super::slot) decides when the task stops.
 
 use super::inputs::{Inputs, NodePresence, is_live};
+use super::restart::rescheduled_after;
 use crate::Moment;
 use crate::task::placement_admits;
+use crate::task_data::is_abandoned;
 use shoal_model::node::DRAIN_TIMEOUT_DEFAULT;
 use shoal_model::spec::OnPartition;
 use shoal_model::{Availability, ServiceMode, Task, TaskState};
@@ -17,6 +19,8 @@ pub(crate) enum Reason {
     NodeLost,
     /// It must stop now: an operation has closed its volume, or the time of an eviction is up.
     Forced,
+    /// It does not work on its node, and has no data there: it keeps crashing, or can't be killed.
+    Faulty,
     /// Its node is drained, or no longer satisfies its constraints. It is stopped after this time,
     /// even if no replacement serves.
     Evicted(Duration),
@@ -54,6 +58,7 @@ impl Reason {
             new.is_some_and(|new| can_stay(new)) && inputs.service.unfinished_update().is_none()
         };
         evicted
+            .or_else(|| is_faulty(inputs, task).then_some(Self::Faulty))
             .or_else(|| inputs.stragglers.contains(&task.id).then_some(Self::Colocation))
             .or_else(|| is_moved().then_some(Self::Rebalance))
     }
@@ -84,6 +89,11 @@ pub(crate) fn eviction(state: &State, task: &Task, now: Moment) -> Option<Reason
 /// Whether an evicted job is left to finish. One that has failed makes its next attempt elsewhere.
 pub(super) fn may_finish(job: &Task) -> bool {
     job.status.exits.is_empty() || job.status.container.as_ref().is_some_and(|it| it.pid != 0)
+}
+
+fn is_faulty(inputs: &Inputs<'_>, task: &Task) -> bool {
+    (is_abandoned(inputs.state, task) && !task.of_job)
+        || rescheduled_after(inputs, task) == Some(Duration::ZERO)
 }
 
 fn is_lost(inputs: &Inputs<'_>, task: &Task) -> bool {

@@ -10,6 +10,7 @@ use super::version::keeps_versions;
 use crate::Pass;
 use crate::task::in_rotation;
 use shoal_model::proof::Proof;
+use shoal_model::replica_group::{DETECTED_MEMBERS_MIN, Membership};
 use shoal_model::{NodeId, Task};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +39,11 @@ pub(super) fn plan(inputs: &Inputs<'_>, replicas: u64) -> Pass {
         }
     }
     let count = taken.len() as u64;
-    if count > replicas {
+    let highest = highest_slots(inputs, &taken, &holes, replicas);
+    if !highest.is_empty() {
+        let tasks = places.values().filter(|slot| highest.contains(&slot.key.slot()));
+        pass.actions.extend(tasks.flat_map(Slot::all).filter_map(remove));
+    } else if count > replicas {
         shrink(inputs, &taken, count - replicas, &mut pass);
     } else {
         let room = inputs.service.spec.job.map_or(u64::MAX, |job| {
@@ -51,6 +56,33 @@ pub(super) fn plan(inputs: &Inputs<'_>, replicas: u64) -> Pass {
         turns::plan(inputs, places.values(), &mut pass);
     }
     pass
+}
+
+/// The slots that a replica group has too many. Its members know each other by their numbers, so
+/// the highest go, even if a lower one does not serve.
+fn highest_slots(
+    inputs: &Inputs<'_>,
+    taken: &BTreeMap<u64, &Slot<'_>>,
+    holes: &VacantSlots<'_>,
+    replicas: u64,
+) -> BTreeSet<u64> {
+    let Inputs { state, service, .. } = *inputs;
+    let blocked = holes.vacant.iter().filter(|(_, start)| matches!(start, Start::Blocked));
+    let all = BTreeSet::from_iter(taken.keys().chain(blocked.map(|(slot, _)| slot)).copied());
+    let surplus = all.iter().skip(usize::try_from(replicas).unwrap_or(usize::MAX));
+    let surplus = BTreeSet::from_iter(surplus.copied());
+    // The service may be scaled down to fewer replicas than a detected group has.
+    let was_group = || {
+        all.len() >= DETECTED_MEMBERS_MIN
+            && service.spec.replica_group == Membership::Auto
+            && service.spec.job.is_none()
+            && state.has_volume_per_replica(service)
+    };
+    if !surplus.is_empty() && (inputs.members.is_some() || was_group()) {
+        surplus
+    } else {
+        BTreeSet::new()
+    }
 }
 
 /// Takes `surplus` slots away: first those that are not serving, then those in which a start-first

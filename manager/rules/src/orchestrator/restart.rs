@@ -2,11 +2,15 @@
 //!
 //! A crashed container is restarted by its own node. A task reports an end only when that has
 //! failed: its node has used up the allowed restarts, or could never start it. This module decides
-//! whether another task, perhaps on another node, is worth trying.
+//! whether another task, perhaps on another node, is worth trying. It also decides when a task that
+//! its node restarts in vain is tried on another one.
 
 use super::inputs::{Inputs, is_wanted};
+use crate::task_data::may_have_data;
+use crate::together::tie_of;
 use shoal_model::spec::RestartCondition;
 use shoal_model::{Task, TaskState, Timestamp};
+use shoal_store::{State, check_fit};
 use std::time::Duration;
 
 /// First wait before a place that keeps failing is tried again; it doubles each time.
@@ -14,6 +18,14 @@ const BACK_OFF_FIRST: Duration = Duration::from_secs(1);
 
 /// The longest wait before a place that keeps failing is tried again.
 const BACK_OFF_MAX: Duration = Duration::from_secs(60);
+
+/// The least age of a task that is rescheduled because it keeps crashing. It is four times as much
+/// for each earlier task of the slot that was rescheduled, because the node may not be the cause.
+const RESCHEDULE_FIRST: Duration = Duration::from_secs(15);
+const RESCHEDULE_MAX: Duration = Duration::from_secs(3_600);
+
+/// Crashes that are spread over a longer time are no crash loop.
+const CRASH_LOOP_SPAN_MAX: Duration = Duration::from_secs(3_600);
 
 /// The decision about an ended task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +61,41 @@ pub(crate) fn retry_at(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> Opt
     let delay = task.spec.restart.delay_ns.map_or(Duration::ZERO, Duration::from_nanos);
     let wait = delay.max(back_off(place, task));
     (!wait.is_zero()).then(|| inputs.now.wall.plus(wait))
+}
+
+/// The time until a task in a crash loop is replaced by one on another node. `None` if it stays.
+///
+/// During an update or a deployment the new version or a missing dependency is the likely cause. A
+/// task with a limit on restarts ends when that is reached.
+pub(super) fn rescheduled_after(inputs: &Inputs<'_>, task: &Task) -> Option<Duration> {
+    let Inputs { state, service, now, .. } = *inputs;
+    let exits = Some(&task.status.exits).filter(|_| task.status.only_crashes())?;
+    let stack = service.stack().and_then(|name| state.stack_by_name(name));
+    if exits.last()?.at.since(exits.first()?.at) > CRASH_LOOP_SPAN_MAX
+        || (task.slot == 0 || task.of_job || task.spec.restart.attempts_max().is_some())
+        || service.unfinished_update().is_some()
+        || stack.is_some_and(|stack| stack.current.state.is_running())
+        || may_have_data(state, task)
+        || !has_other_node(state, task)
+    {
+        return None;
+    }
+    let was_rescheduled =
+        |old: &&Task| old.spec_version == task.spec_version && old.status.only_crashes();
+    let earlier = u32::try_from(state.tasks_beside(task).filter(was_rescheduled).count()).ok()?;
+    let wait = RESCHEDULE_FIRST.saturating_mul(4_u32.saturating_pow(earlier)).min(RESCHEDULE_MAX);
+    Some(wait.saturating_sub(now.age(task.meta.created_at)))
+}
+
+fn has_other_node(state: &State, task: &Task) -> bool {
+    let successor = Task { node_id: None, ..task.clone() };
+    let tie = tie_of(state, task);
+    state.nodes().any(|node| {
+        Some(node.id) != task.node_id
+            && !(node.is_unreachable && task.needs_network())
+            && tie.as_ref().is_none_or(|tie| tie.nodes.contains(&node.id))
+            && check_fit(state, &successor, node.id, None).is_ok()
+    })
 }
 
 /// The explicit number of attempts within the window is used up, counting local repairs and

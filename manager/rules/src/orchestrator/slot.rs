@@ -2,11 +2,12 @@
 //! service counts as a slot.
 
 use super::inputs::{Inputs, NodePresence, ReplicaKey, is_live, is_serving, is_wanted};
-use super::proof::Proofs;
 use super::restart::ended_badly;
 use super::version::{generation, is_current, is_updating, is_withdrawn, keeps_versions};
 use crate::Pass;
+use crate::proof::Proofs;
 use crate::task::placement_admits;
+use crate::task_data::is_abandoned;
 use shoal_model::proof::Proof;
 use shoal_model::spec::{NodeNetwork, OnPartition};
 use shoal_model::{Service, ServiceMode, Task, TaskState, Timestamp};
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A task that keeps crashing does so at least once in this time, whatever its restart delay.
-const CRASH_RECENT: Duration = Duration::from_secs(120);
+pub(super) const CRASH_RECENT: Duration = Duration::from_secs(120);
 
 /// The tasks of one slot, oldest first.
 #[derive(Debug, Clone)]
@@ -110,7 +111,8 @@ impl<'a> Slot<'a> {
     /// a duplicate.
     pub(super) fn is_blocked(&self, inputs: &Inputs<'_>, pass: &mut Pass) -> bool {
         let mut is_blocked = self.all().any(|task| task.unexpired_fence().is_some());
-        for task in self.all().filter(|task| holds_node(task)) {
+        for task in self.all().filter(|task| holds_node(task) && !is_abandoned(inputs.state, task))
+        {
             let presence = inputs.down_nodes.of(task);
             if let NodePresence::Awaited(wait) = presence {
                 pass.wake_after(wait);

@@ -3,6 +3,7 @@
 //! A drain, a changed label and a move share that parallelism with a running update. The update's
 //! delay does not apply to them, and a paused update does not hold them up.
 
+use super::budget;
 use super::desired::{start, stop, stop_unless_changed};
 use super::inputs::{Inputs, is_serving};
 use super::reason::Reason;
@@ -60,7 +61,9 @@ pub(super) fn plan<'a: 's, 's>(
     }
     let mut in_flight = started.len();
     for it in prepared {
-        if !is_serving(it.old) || (!it.starts_first && is_empty(it.slot)) {
+        if (!it.starts_first || !is_serving(it.old)) && budget::holds(inputs, it.old, pass) {
+            // Its replica group lacks another member.
+        } else if !is_serving(it.old) || (!it.starts_first && is_empty(it.slot)) {
             // The slot has nothing to lose.
             pass.actions.push(stop_unless_changed(it.old));
         } else if it.starts_first && in_flight < parallelism(inputs) {

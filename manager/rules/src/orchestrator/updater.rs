@@ -8,19 +8,20 @@
 //! While a [verdict](crate::judge) on the requests is pending, both versions serve and the update
 //! takes no step.
 
+use super::budget::{self, UpdateWait};
 use super::deadline;
 use super::desired::{start, stop};
 use super::inputs::{Inputs, is_live, is_serving, is_wanted};
 use super::new_task::TaskFactory;
 use super::overlap::{self, Overlap};
 use super::progress::{IN_FLIGHT, Progress, Stage, Step};
-use super::proof::is_watched;
 use super::reason::Reason;
 use super::restart::{RestartDecision, judge};
 use super::turns::parallelism;
 use super::version::{is_current, keeps_versions};
 use crate::access::Later;
 use crate::allocator::{self, AllocationError};
+use crate::proof::is_watched;
 use crate::room::Compromise;
 use crate::volumes::protection::for_rollback;
 use crate::{Moment, Pass, implied_job, rollback, validate};
@@ -76,7 +77,11 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
             if status.awaits_start
                 && !status.held
                 && !progress.is_untried()
-                && deadline::spared(inputs, &progress).is_none() =>
+                && deadline::spared(inputs, &progress).is_none()
+                && !matches!(
+                    budget::update_wait(inputs, &progress, pass),
+                    Some(UpdateWait::Member(_))
+                ) =>
         {
             pass.actions.push(with_status(service, after_wait(inputs, status)));
         }
@@ -115,13 +120,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
 
 fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
     let config = inputs.service.rollout();
-    let steps = progress.steps.iter();
-    let failed =
-        steps.filter(|step| !step.failures.is_empty() || progress.repaired_crash(step).is_some());
-    let failed = failed.count() as u64;
-    let tolerated = progress.steps.len() as u64 * u64::from(config.max_failure_permille) / 1_000;
-    if failed > tolerated && config.failure_action != FailureAction::Continue {
-        pass.actions.extend(fail(inputs, status, &why_failed(progress).unwrap_or_default()));
+    if let Some(why) = why_it_fails(inputs, progress, status) {
+        pass.actions.extend(fail(inputs, status, &why));
         return;
     }
     if let Some(score) = inputs.verdict.failure() {
@@ -140,13 +140,13 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
         finish(inputs, progress, status, pass);
         return;
     }
-    match deadline::left(inputs, progress, status) {
-        Some(Duration::ZERO) if pass.actions.is_empty() => {
-            pass.actions.extend(miss_deadline(inputs, progress, status));
+    match (deadline::left(inputs, progress, status), budget::update_wait(inputs, progress, pass)) {
+        (None, _) | (_, Some(UpdateWait::Turn)) => {}
+        (Some(Duration::ZERO), wait) if pass.actions.is_empty() => {
+            pass.actions.extend(miss_deadline(inputs, progress, status, wait));
             return;
         }
-        Some(left) => pass.wake_after(left),
-        None => {}
+        (Some(left), _) => pass.wake_after(left),
     }
     let at_once = parallelism(inputs);
     let mut room = at_once.saturating_sub(progress.in_flight());
@@ -166,24 +166,64 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     // Stop-first pulls the images of the next batch early. With start-first that would take this
     // batch's spare room.
     let batch = if inputs.service.starts_first() { room } else { at_once };
-    let mut ahead = batch.saturating_sub(queued);
+    let ahead = batch.saturating_sub(queued);
     room = switch_over(inputs, progress, room, pass);
+    prepare_successors(inputs, progress, (ahead, room), pass);
+}
+
+/// Makes successors for at most `ahead` slots whose old task runs, and replaces at most `room` old
+/// tasks that don't.
+fn prepare_successors(
+    inputs: &Inputs<'_>,
+    progress: &Progress<'_>,
+    (mut ahead, mut room): (usize, usize),
+    pass: &mut Pass,
+) {
     for step in progress.at(&[Stage::Outdated]) {
+        let is_broken = budget::is_slot_broken(inputs, step);
         let is_restored = |old: &&Task| step.tasks.is_restored(old);
         let is_kept = keeps_versions(inputs.service) && step.old.iter().any(is_restored);
         let mut placed = progress.placed(step);
         if placed.any(|task| is_live(task) && task.status.state == TaskState::Running) || is_kept {
             // The queued slots wait for an empty one, so it must not wait for them.
             let is_empty = step.tasks.gap(progress.proofs).is_some();
-            if !is_getting_room(inputs, step) && (take(&mut ahead) || is_empty) {
+            if !is_getting_room(inputs, step) && (take(&mut ahead) || is_empty || is_broken) {
                 pass.actions.extend(successor(inputs, step));
             }
-        } else if step.old.iter().all(|old| !old.status.refusals.is_empty()) || take(&mut room) {
+        } else if step.old.iter().all(|old| !old.status.refusals.is_empty())
+            || take(&mut room)
+            || is_broken
+        {
             // The new task comes in the same entry, or the slot would get its old version again.
             stop_old(inputs, step, pass);
             pass.actions.extend(successor(inputs, step));
         }
     }
+}
+
+/// Why the failure action applies now.
+fn why_it_fails(
+    inputs: &Inputs<'_>,
+    progress: &Progress<'_>,
+    status: &UpdateStatus,
+) -> Option<String> {
+    let config = inputs.service.rollout();
+    if config.failure_action == FailureAction::Continue {
+        return None;
+    }
+    let steps = progress.steps.iter();
+    let failed =
+        steps.filter(|step| !step.failures.is_empty() || progress.repaired_crash(step).is_some());
+    let tolerated = progress.steps.len() as u64 * u64::from(config.max_failure_permille) / 1_000;
+    if failed.count() as u64 > tolerated {
+        return Some(why_failed(progress).unwrap_or_default());
+    }
+    let has_old = progress.steps.iter().any(|step| !step.old.is_empty());
+    let peer = budget::failed_peer(inputs, status).filter(|_| has_old)?;
+    Some(format!(
+        "the update of `{}`, which is in the same replica group, has failed",
+        peer.spec.name
+    ))
 }
 
 /// Whether an old task has no node, and may get the room of a task that is stopping in its slot.
@@ -227,7 +267,12 @@ fn switch_over(
             let overlap = overlap::of(inputs, new);
             match overlap {
                 Overlap::Later => pass.wake_after(overlap::LOOK_PERIOD),
-                Overlap::Lacks(Compromise::StopsFirst) if Some(step.place) == last_good => continue,
+                Overlap::Lacks(Compromise::StopsFirst)
+                    if Some(step.place) == last_good
+                        || step.old.iter().any(|old| budget::holds(inputs, old, pass)) =>
+                {
+                    continue;
+                }
                 Overlap::Lacks(Compromise::StopsFirst) => stop_old(inputs, step, pass),
                 Overlap::Fits | Overlap::Lacks(Compromise::StartsFirst | Compromise::Starts) => {
                     pass.actions.push(start(new));
@@ -237,12 +282,18 @@ fn switch_over(
             note = note.or_else(|| overlap::note(inputs, new, overlap));
             continue;
         }
+        if budget::is_slot_broken(inputs, step) {
+            room = room.saturating_sub(1);
+            stop_old(inputs, step, pass);
+            continue;
+        }
         // The slots that a drain or an earlier update has emptied count against the parallelism
         // too.
         let waits = Some(step.place) == last_good
             || (step.stage == Stage::Cramped && room_comes)
             || (room <= empty && !is_empty(step))
-            || is_held_up(inputs, step, pass);
+            || is_held_up(inputs, step, pass)
+            || step.old.iter().any(|old| budget::holds(inputs, old, pass));
         if !waits && take(&mut room) {
             stop_old(inputs, step, pass);
         }
@@ -302,23 +353,28 @@ fn since_takeover(step: &Step<'_>, new: &Task, now: Moment) -> Duration {
     replaced.map(|task| now.age(task.meta.updated_at)).fold(now.age(new.meta.created_at), Ord::min)
 }
 
-/// Fails an update whose deadline has passed. It only pauses for as long as no node can try it, or
-/// a task with data is still starting.
+/// Fails an update whose deadline has passed. It only pauses for as long as no node can try it, a
+/// task with data is still starting, or its replica group lacks a member.
 fn miss_deadline(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
     status: &UpdateStatus,
+    wait: Option<UpdateWait<'_>>,
 ) -> Vec<StoreAction> {
     let why = deadline::why_late(inputs, progress);
-    let why = match deadline::spared(inputs, progress) {
-        Some(task) => format!(
+    let why = match (deadline::spared(inputs, progress), wait) {
+        (_, Some(UpdateWait::Member(member))) => format!(
+            "its replica group lacks {}, and the update goes on once that member is available",
+            member.describe(inputs.state)
+        ),
+        (Some(task), _) => format!(
             "{why}; `{}` may be recovering its data, so it is not stopped, and the update goes on once it is ready",
             task.name()
         ),
-        None if progress.is_untried() => {
+        _ if progress.is_untried() => {
             format!("{why}; no node can run the service, and the update goes on once one can")
         }
-        None => return fail(inputs, status, &why),
+        _ => return fail(inputs, status, &why),
     };
     vec![paused(inputs.service, &UpdateStatus { awaits_start: true, ..status.clone() }, &why)]
 }

@@ -6,8 +6,8 @@ use crate::service::{
     live_service, pinned, previous_spec, revived, try_out, update, written_specs,
 };
 use crate::volumes::{mount_changes, review};
-use crate::{Failure, detours, guards, labels, together, validate};
-use shoal_model::command::StoreAction;
+use crate::{Failure, detours, group_waits, guards, labels, together, validate};
+use shoal_model::command::{Command, StoreAction};
 use shoal_model::control::request::{ReviewService, UpdateService};
 use shoal_model::history::{Rollout, SpecVersion, restored};
 use shoal_model::{Service, ServiceSpec, Timestamp, Version, level};
@@ -56,6 +56,13 @@ pub fn change(
         (true, Some(_)) => Err(Failure::invalid("a rollback can't have a canary")),
     }?;
     check_data(state, &actions, request.is_strict)?;
+    if request.is_strict && state.replica_group(stored).is_some() {
+        let mut after = state.clone();
+        let command = Command { time: now, author: None, actions: actions.clone() };
+        after.apply(state.version().0 + 1, &command);
+        let service = after.service(id).map(|service| &**service);
+        group_waits::check_updates(state, &after, service.into_iter(), now.into())?;
+    }
     Ok(actions)
 }
 

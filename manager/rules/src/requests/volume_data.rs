@@ -1,6 +1,7 @@
 //! Beginning and cancelling the operations that move or replace a volume's data.
 
 use super::volume::{backup_cancellation, local_volume, refuse_operation};
+use crate::replica_group;
 use crate::volumes::changes::{end_operation, operation, operation_name, update};
 use crate::volumes::placement::{
     UnfitNode, check_apart, check_storage, check_tasks, company, lacks_programs, mates, rank,
@@ -8,7 +9,7 @@ use crate::volumes::placement::{
 };
 use crate::volumes::restore::{SplitsGroup, check_alone};
 use crate::volumes::{failover, stamps};
-use crate::{Failure, IdSource, room, validate};
+use crate::{Failure, IdSource, group_waits, room, validate};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{ReplaceVolumeData, RestoreNewVolume};
 use shoal_model::rpc::ErrorCode;
@@ -104,6 +105,9 @@ pub fn replacement(
     let is_holder_off = check_holder(state, volume, request, is_missing).map_err(refusal)?;
     if !request.force {
         check_alone(state, volume, source).map_err(|err| refusal(err.into()))?;
+    }
+    if *source == DataSource::Holder {
+        group_waits::check_move(state, volume, now.into())?;
     }
     let mut others = mates(state, volume);
     let target = choose_target(state, volume, request, &others).map_err(refusal)?;
@@ -317,7 +321,8 @@ fn choose_target(
             copy_rank,
         );
         let is_full = !room::fits_users(state, companions.iter().copied().chain([volume]), node.id);
-        (Reverse(fit), lacks_programs, is_full, rank(state, companions, node))
+        let peers = replica_group::peers_on(state, volume, node.id);
+        (Reverse(fit), lacks_programs, peers, is_full, rank(state, companions, node))
     });
     best.map(|node| node.id).ok_or_else(|| ReplaceError::NoNode {
         reasons: summary(nodes.iter().filter_map(|node| check(node).err())),

@@ -2,6 +2,7 @@
 
 use super::{Invalid, duration, ensure, names};
 use shoal_model::placement::{AFFINITIES_MAX, Affinity, AffinityKind, Together};
+use shoal_model::replica_group::Membership;
 use shoal_model::{ServiceMode, ServiceSpec};
 use shoal_scheduler::constraint::Key;
 use shoal_store::State;
@@ -21,6 +22,7 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
     ensure(is_possible, "Labels.shoal.together", || {
         "a global service has a task on every node: use `off`".to_owned()
     })?;
+    replica_group(spec)?;
     ensure(spec.affinities.len() <= AFFINITIES_MAX, NEAR, || {
         format!("near and apart together may name at most {AFFINITIES_MAX} services")
     })?;
@@ -49,6 +51,22 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
         })?;
     }
     Ok(())
+}
+
+fn replica_group(spec: &ServiceSpec) -> Result<(), Invalid> {
+    const FIELD: &str = "Labels.shoal.replica-group";
+    let Membership::Declared(name) = &spec.replica_group else { return Ok(()) };
+    // `true` would put the members of two different databases into one group.
+    let is_name = names::service_name(name).is_ok() && !["true", "on"].contains(&name.as_str());
+    ensure(is_name, FIELD, || {
+        format!(
+            "`{}` is not the name of a replica group: use a name such as `db`, or `off`",
+            name.escape_debug()
+        )
+    })?;
+    ensure(spec.mode != ServiceMode::Global && spec.job.is_none(), FIELD, || {
+        "only a replicated service that is not a job can be in a replica group".to_owned()
+    })
 }
 
 /// Checks that the rules of `--near` form no circle, in which each service would wait for the next

@@ -1,6 +1,7 @@
 //! Says what it means for a task's data that the node with its volume is down.
 
 use super::failover::sound_copies;
+use crate::replica_group;
 use shoal_model::sentence;
 use shoal_model::sentence::Sentence;
 use shoal_model::{NodeId, Task, Timestamp, Volume};
@@ -30,12 +31,18 @@ pub fn describe(state: &State, task: &Task) -> Option<(NodeId, Sentence)> {
         }
         None => "you lose the data, because it has no backup and no standby copy".to_owned(),
     };
+    // The time only decides which members have passed their monitor windows.
+    let loss = match replica_group::member_loss(state, volume, task.meta.updated_at) {
+        Some(member) if member.is_declared => Sentence::unmarked(member.text),
+        Some(member) => Sentence::unmarked(format!("{loss}. But {}", member.text)),
+        None => Sentence::public(loss),
+    };
     let words = sentence!(
         "node `{node}` is down, and has its volume `{volume}`; if that node never comes back, \
          {loss}",
         node = Sentence::public(state.node_name(volume.node_id)),
         volume,
-        loss = Sentence::public(loss)
+        loss
     );
     Some((volume.node_id, words))
 }

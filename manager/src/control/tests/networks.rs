@@ -255,6 +255,7 @@ async fn the_ingress_network_takes_no_service_and_stays_away_once_removed() {
         id,
         meta: Meta::default(),
         stack: Default::default(),
+        freed_vips: Vec::new(),
         spec: network("ingress", "10.9.0.0/24"),
         subnets: world.network().await.network.subnets,
     };

@@ -61,6 +61,7 @@ fn network() -> Network {
         id: NETWORK,
         meta: Meta::default(),
         stack: Default::default(),
+        freed_vips: Vec::new(),
         spec: NetworkSpec { name: "backend".to_owned(), ..NetworkSpec::default() },
         subnets: Subnets {
             ipv4: subnet,

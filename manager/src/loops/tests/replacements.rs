@@ -8,7 +8,7 @@ use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::{NodeId, TaskState, Timestamp};
 use std::collections::BTreeMap;
 
-fn play(world: &mut World, lines: &str) {
+pub(super) fn play(world: &mut World, lines: &str) {
     for line in lines.split([',', '\n']).map(str::trim).filter(|line| !line.is_empty()) {
         step(world, line);
         world.settle();

@@ -251,6 +251,7 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
                 spec.has_rollback = true;
                 spec.rollback.delay_ns = number(seconds) * 1_000_000_000;
             }
+            ("ungrouped", _) => spec.replica_group = shoal_model::replica_group::Membership::Off,
             ("run", word) => spec.task.container.args = vec![word.to_owned()],
             ("checked", _) => {
                 let test = vec!["CMD".to_owned(), "true".to_owned()];
@@ -263,9 +264,7 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
             }
             ("tolerate", permille) => spec.update.max_failure_permille = permille.parse().unwrap(),
             ("restart", "none") => spec.task.restart.condition = RestartCondition::None,
-            ("restart", "on-failure") => {
-                spec.task.restart.condition = RestartCondition::OnFailure;
-            }
+            ("restart", "on-failure") => spec.task.restart.condition = RestartCondition::OnFailure,
             ("delay", seconds) => {
                 spec.task.restart.delay_ns = Some(number(seconds) * 1_000_000_000);
             }
@@ -679,7 +678,7 @@ fn an_update_does_not_wait_for_nodes_that_are_down() {
          node b
          node c
          service all global
-         service db 3 volume=data
+         service db 3 volume=data ungrouped
          kill a
          wait 5
          update all

@@ -256,6 +256,7 @@ fn the_replacement_of_a_machine_takes_a_damaged_copy_only_by_force() {
             &world.state,
             &Default::default(),
             world.state.node(world.node("a")).unwrap(),
+            world.wall(),
         );
         let Rescue::Failover { node, .. } = &plan.volumes[0].rescue else { panic!("{plan:?}") };
         (node.clone(), plan.refusal)

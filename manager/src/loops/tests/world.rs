@@ -600,6 +600,7 @@ impl World {
             id: NetworkId::from_bits(self.ids.bits()),
             meta: Meta::default(),
             stack: Default::default(),
+            freed_vips: Vec::new(),
             subnets: allocator::subnets::choose(&self.state, cluster, &spec).unwrap(),
             spec,
         };

@@ -102,6 +102,12 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
         && !has_tasks
     {
         operation.step = Step::Finishing;
+        // The task of a replica group may have waited for its turn, which is no downtime.
+        let mut services =
+            volume.bound_slots.iter().filter_map(|it| inputs.state.service(it.service_id));
+        if services.any(|service| inputs.state.replica_group(service).is_some()) {
+            operation.stopped_at = Some(inputs.now);
+        }
     }
     volume.status.operation = Some(operation);
 }

@@ -245,6 +245,7 @@ pub(super) fn network(number: u128) -> StoreAction {
         id: network_id(number),
         meta: Meta::default(),
         stack: Default::default(),
+        freed_vips: Vec::new(),
         spec: NetworkSpec {
             name: match number {
                 INGRESS => INGRESS_NETWORK.to_owned(),

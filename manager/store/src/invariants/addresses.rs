@@ -1,13 +1,20 @@
 //! An address of a network has one holder among tasks, containers and services; one of the mesh has
 //! one node.
 
-use crate::networks::held_endpoints;
+use crate::networks::{address_owner, held_endpoints};
 use crate::state::State;
+use shoal_model::{Task, TaskState};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 pub(super) fn check(state: &State) -> Vec<String> {
-    let tasks = state.tasks().flat_map(|task| {
+    // Of the tasks of a slot that share an address, at most one may have been told to start.
+    let waits = |task: &Task| {
+        task.desired != TaskState::Running
+            && task.status.state <= TaskState::Ready
+            && address_owner(state, task).is_some()
+    };
+    let tasks = state.tasks().filter(|task| !waits(task)).flat_map(|task| {
         let addresses = held_endpoints(task).iter();
         addresses
             .map(|endpoint| (endpoint.network_id, endpoint.ipv4, format!("task `{}`", task.id)))

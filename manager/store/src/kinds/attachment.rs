@@ -18,7 +18,7 @@ impl Indexed for Attachment {
 
     fn remove_from(&self, indexes: &mut Indexes) {
         indexes.attachments_by_node.remove(&(self.node_id, self.container_id));
-        indexes.remove_endpoints(&self.endpoints);
+        indexes.remove_endpoints(&self.endpoints, EndpointId::Container(self.container_id));
     }
 }
 

@@ -8,12 +8,14 @@ use crate::rules::{Rules, invalid, within};
 use crate::state::State;
 use crate::table::{Indexed, Name};
 use crate::transaction::Transaction;
-use crate::{images, placement, routes};
+use crate::{images, placement, replica_groups, routes};
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::history::{Rollout, restored};
-use shoal_model::network::ServiceVip;
+use shoal_model::network::{FREED_VIPS_MAX, ServiceVip};
 use shoal_model::volume::SlotKey;
-use shoal_model::{Author, NetworkId, Service, ServiceMode, ServiceSpec, Volume, VolumeId, level};
+use shoal_model::{
+    Author, Network, NetworkId, Service, ServiceMode, ServiceSpec, Volume, VolumeId, level,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -44,6 +46,7 @@ impl Indexed for Service {
         images::add(self, indexes);
         routes::add(self, indexes);
         placement::add(self, indexes);
+        replica_groups::add(self, indexes);
         for port in self.ports.iter().filter(|port| port.published != 0) {
             indexes.published.insert((port.protocol, port.published, self.id));
         }
@@ -69,6 +72,7 @@ impl Indexed for Service {
         images::remove(self, indexes);
         routes::remove(self, indexes);
         placement::remove(self, indexes);
+        replica_groups::remove(self, indexes);
         for port in &self.ports {
             indexes.published.remove(&(port.protocol, port.published, self.id));
         }
@@ -86,6 +90,7 @@ impl Indexed for Service {
             && (self.spec.mode == ServiceMode::Global) == (before.spec.mode == ServiceMode::Global)
             && images::is_indexed_alike(self, before)
             && placement::is_indexed_alike(self, before)
+            && replica_groups::is_indexed_alike(self, before)
     }
 }
 
@@ -153,8 +158,17 @@ impl Rules for Service {
         tasks.next().map(|_| "the service still has tasks")
     }
 
-    /// Unbinds the volumes of its slots.
+    /// Unbinds the volumes of its slots, and records its virtual addresses as freed.
     fn release(&self, transaction: &mut Transaction<'_>) {
+        let has_level = transaction.state.feature_level() >= level::V0_4;
+        for vip in self.vips.iter().filter(|_| has_level) {
+            transaction.change(vip.network_id, |network: &mut Network| {
+                let freed = &mut network.freed_vips;
+                freed.retain(|address| *address != vip.ipv4);
+                freed.push(vip.ipv4);
+                freed.drain(..freed.len().saturating_sub(FREED_VIPS_MAX));
+            });
+        }
         let first = SlotKey { service_id: self.id, slot: u64::MIN };
         let bound: Vec<_> = transaction
             .state

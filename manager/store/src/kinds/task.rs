@@ -58,7 +58,7 @@ impl Indexed for Task {
             for used in &self.volumes {
                 indexes.tasks_by_volume.remove(&(used.volume_id, self.id));
             }
-            indexes.remove_endpoints(&self.endpoints);
+            indexes.remove_endpoints(&self.endpoints, EndpointId::Task(self.id));
             let mut usage = indexes.usage.get(&node_id).copied().unwrap_or_default();
             usage.subtract(self);
             if usage == NodeUsage::default() {

@@ -241,6 +241,7 @@ pub(super) fn network(id: u128, name: &str) -> Network {
         id: NetworkId::from_bits(id),
         meta: Meta::default(),
         stack: Default::default(),
+        freed_vips: Vec::new(),
         spec: NetworkSpec {
             name: name.to_owned(),
             attachable: true,

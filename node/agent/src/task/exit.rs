@@ -32,8 +32,11 @@ impl Driver {
         self.local.stopping();
         self.publish();
         self.probes = None;
+        let began = self.shared.now().instant;
         let exit = self.shared.stop(task, id).await?;
-        self.local.stopped(task, &exit, self.shared.now());
+        let now = self.shared.now();
+        self.local.stopped(task, &exit, now);
+        self.local.note_kill(task, &exit, now.instant - began);
         Ok(())
     }
 

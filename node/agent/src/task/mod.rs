@@ -306,6 +306,9 @@ impl Driver {
         let bringing_up = matches!(action, Action::Prepare | Action::Create | Action::Start);
         self.failures = self.failures.saturating_add(1);
         let reason = err.to_string();
+        if let RuntimeError::Unkillable { .. } = err {
+            (self.local.status.is_unkillable, self.local.status.ready) = (true, false);
+        }
         match err {
             RuntimeError::Rejected { .. } if bringing_up => {
                 let first = self.local.status.state < TaskState::Running;
@@ -323,6 +326,7 @@ impl Driver {
             RuntimeError::Rejected { .. }
             | RuntimeError::Start { .. }
             | RuntimeError::Withheld { .. }
+            | RuntimeError::Unkillable { .. }
             | RuntimeError::Unavailable { .. } => {
                 (self.local.status.err, self.local.unready) = (reason, None);
                 self.publish();

@@ -120,6 +120,7 @@ pub(crate) fn views_of(state: &NetState) -> Vec<NetworkView> {
                 spec,
                 subnets: network.subnets,
                 stack: Default::default(),
+                freed_vips: Vec::new(),
             },
             leases: Vec::new(),
             services: services

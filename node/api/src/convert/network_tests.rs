@@ -153,6 +153,7 @@ fn network() -> Network {
         id: NetworkId::from_bits(9),
         meta: Meta { version: Version(3), created_at: Timestamp(1), updated_at: Timestamp(2) },
         stack: Default::default(),
+        freed_vips: Vec::new(),
         spec: NetworkSpec {
             name: "backend".into(),
             attachable: true,

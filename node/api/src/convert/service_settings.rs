@@ -10,6 +10,7 @@ use shoal_model::exposed::ExposedPorts;
 use shoal_model::host_path::BindRule;
 use shoal_model::placement::{Affinity, AffinityKind};
 use shoal_model::probe::{Probe, ProbeKind};
+use shoal_model::replica_group::Membership;
 use shoal_model::schedule::Schedule;
 use shoal_model::secret::SecretRef;
 use shoal_model::zone::Zone;
@@ -38,6 +39,7 @@ pub(super) fn read(
     let near = read_affinities(settings.near, AffinityKind::Near);
     spec.affinities = near.chain(read_affinities(settings.apart, AffinityKind::Apart)).collect();
     spec.together = settings.together.unwrap_or_default().mirror();
+    spec.replica_group = Membership::from_setting(settings.replica_group);
     spec.auto_rebalance = settings.rebalance == Rebalance::Auto;
     spec.rebalance_after_ms = settings.rebalance_after_ms;
     spec.update_deadline_ms = settings.update_deadline_ms;
@@ -80,6 +82,7 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         near: write_affinities(spec, AffinityKind::Near),
         apart: write_affinities(spec, AffinityKind::Apart),
         together: Some(spec.together.mirror()).filter(|it| !is_default(it)),
+        replica_group: spec.replica_group.to_setting(),
         rebalance: if spec.auto_rebalance { Rebalance::Auto } else { Rebalance::Off },
         rebalance_after_ms: spec.rebalance_after_ms,
         update_deadline_ms: spec.update_deadline_ms,

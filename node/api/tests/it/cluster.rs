@@ -127,6 +127,7 @@ impl State {
             id,
             meta: self.next(),
             stack: Default::default(),
+            freed_vips: Vec::new(),
             spec,
             subnets: Subnets { ipv4, gateway, range: ipv4, ipv6: None, gateway_ipv6: None },
         };

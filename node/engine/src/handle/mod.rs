@@ -603,11 +603,7 @@ async fn kill_and_wait(entry: &Entry, author: Author) -> Result<()> {
 }
 
 fn did_not_end(entry: &Entry) -> EngineError {
-    EngineError::conflict(format!(
-        "container {} was killed but did not exit within {KILL_TIMEOUT:?}; one of its processes \
-         may be stuck in the kernel",
-        entry.id
-    ))
+    EngineError::Unkillable { id: entry.id, waited: KILL_TIMEOUT }
 }
 
 /// Waits for the removal of a container with `--rm` that has ended, and stays only for the sake of

@@ -184,18 +184,23 @@ async fn containers(
 }
 
 fn virtual_addresses(store: &Store, node: &str, filter: &Filter, differences: &mut Differences) {
+    let mut found = filter.virtual_addresses(4);
+    found.extend(filter.virtual_addresses(6));
     let mut wanted: BTreeMap<String, BTreeSet<IpAddr>> = BTreeMap::new();
     for network in store.networks_of(node) {
         for service in &store.services {
             for vip in service.vips.get(&network.id).into_iter().flatten() {
                 let mut backends = in_network(store, service, network);
                 backends.retain(|backend| backend.is_ipv4() == vip.is_ipv4());
+                // A relay has no client in the network, and need not know its tasks.
+                if !network.leases.contains_key(node) {
+                    let Some(known) = found.get(&vip.to_string()) else { continue };
+                    backends.retain(|backend| known.contains(backend));
+                }
                 wanted.insert(vip.to_string(), backends);
             }
         }
     }
-    let mut found = filter.virtual_addresses(4);
-    found.extend(filter.virtual_addresses(6));
     compare_backends("virtual address", found, wanted, differences);
 }
 

@@ -15,6 +15,8 @@ pub(super) struct Node {
     pub(super) id: String,
     pub(super) name: String,
     pub(super) down: bool,
+    /// It is a manager, and so relays packets between other nodes.
+    is_relay: bool,
     pub(super) mesh: Option<(Ipv4Addr, Ipv6Addr)>,
     pub(super) key: Vec<u8>,
 }
@@ -124,9 +126,17 @@ impl Store {
         Ok(Self { nodes, networks, services, ends })
     }
 
-    /// The nodes that have addresses in a network.
+    /// The networks that a node knows: those in which it has addresses, or for a relay all in which
+    /// any node has.
     pub(super) fn networks_of(&self, node: &str) -> impl Iterator<Item = &Network> {
-        self.networks.iter().filter(move |network| network.leases.contains_key(node))
+        let is_relay = self.is_relay(node);
+        self.networks.iter().filter(move |network| {
+            network.leases.contains_key(node) || (is_relay && !network.leases.is_empty())
+        })
+    }
+
+    fn is_relay(&self, node: &str) -> bool {
+        self.nodes.iter().any(|it| it.id == node && it.is_relay)
     }
 
     /// The tasks of a service that take new connections.
@@ -137,7 +147,7 @@ impl Store {
     }
 
     /// The other nodes that `node` knows: those in its networks, and those with a task behind a
-    /// published port. A node that has such a task itself knows all others.
+    /// published port. A relay, and a node that has such a task itself, knows all others.
     pub(super) fn known_to(&self, node: &str) -> Vec<&Node> {
         let doors: BTreeSet<&str> = self
             .ends
@@ -154,7 +164,10 @@ impl Store {
             .iter()
             .filter(|other| other.id != node && other.mesh.is_some())
             .filter(|other| {
-                doors.contains(node) || doors.contains(other.id.as_str()) || near(other)
+                (other.is_relay || self.is_relay(node))
+                    || doors.contains(node)
+                    || doors.contains(other.id.as_str())
+                    || near(other)
             })
             .collect()
     }
@@ -172,6 +185,7 @@ async fn nodes(host: &Host) -> Result<Vec<Node>, String> {
         Node {
             name: text(&value["Description"]["Hostname"]),
             down: value["Status"]["State"] == "down",
+            is_relay: value["ManagerStatus"].is_object(),
             mesh: mesh("IPv4").parse().ok().zip(mesh("IPv6").parse().ok()),
             key: key.unwrap_or_default(),
             id,

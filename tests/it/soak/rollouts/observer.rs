@@ -333,6 +333,7 @@ impl Member {
             is_eligible,
             is_declared_down: up.is_none(),
             is_drain_overdue: false,
+            is_unreachable: false,
         }
     }
 }

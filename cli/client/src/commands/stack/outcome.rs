@@ -124,7 +124,9 @@ fn rows(status: &StackStatus) -> String {
 }
 
 fn next_steps(stack: &str, status: &StackStatus) -> String {
-    let first_failed = status.services.iter().find(|service| service.stage == Stage::Failed);
+    // A service that has not tried its new version has nothing in its log.
+    let failed = status.services.iter().filter(|service| service.stage == Stage::Failed);
+    let first_failed = failed.min_by_key(|it| runs(it) == Some(RunningVersion::Previous));
     let first_failed =
         first_failed.filter(|_| !is_rolled_back(status)).map(|service| &service.name);
     let mut text = match status.rollback_cause.as_ref().or(first_failed) {

@@ -58,6 +58,8 @@ impl<'a> Check<'a> {
             ignores_requests: _,
             promote_after_ms: _,
             drain_timeout_ms: _,
+            // A group never has members of another stack.
+            replica_group: _,
             omitted: _,
         } = spec;
         own_tasks_only(autoscale.as_ref(), [update, rollback]);

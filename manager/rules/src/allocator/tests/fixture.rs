@@ -97,8 +97,14 @@ impl Fixture {
         spec: NetworkSpec,
     ) -> Result<&Network, AllocationError> {
         let subnets = subnets::choose(&self.state, self.cluster(), &spec)?;
-        let network =
-            Network { id, meta: Meta::default(), spec, subnets, stack: Default::default() };
+        let network = Network {
+            id,
+            meta: Meta::default(),
+            spec,
+            subnets,
+            stack: Default::default(),
+            freed_vips: Vec::new(),
+        };
         self.apply(vec![StoreAction::Create(Object::Network(Box::new(network)))]);
         Ok(self.state.network(id).unwrap())
     }

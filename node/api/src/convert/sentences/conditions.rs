@@ -263,6 +263,21 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "No other program is known to use a published port of service NAME any more.",
     ),
     (
+        Kind::ReplicaGroupColocated,
+        "One node has a majority of the replica group of service NAME.",
+        "No node has a majority of the replica group of service NAME any more.",
+    ),
+    (
+        Kind::ReplicaGroupWaiting,
+        "Service NAME waits for a member of its replica group.",
+        "Service NAME no longer waits for a member of its replica group.",
+    ),
+    (
+        Kind::TaskUnkillable,
+        "A task of service NAME can't be killed.",
+        "Service NAME no longer has a task that can't be killed.",
+    ),
+    (
         Kind::RouteUnanswered,
         "No task of service NAME answers on the port of its route.",
         "The route of service NAME is no longer unanswered.",

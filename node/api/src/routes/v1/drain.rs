@@ -19,6 +19,7 @@ pub(super) fn of_node(node: &Node, tasks: &[Task], now: Timestamp) -> DrainProgr
         tasks.iter().filter(|it| it.occupies_node() && it.status.state >= TaskState::Assigned)
     {
         let list = match task.desired {
+            _ if task.status.is_unkillable => &mut progress.unkillable,
             TaskState::Running if task.outlasts_drain() && !is_emergency => {
                 &mut progress.unrestartable
             }

@@ -4,11 +4,11 @@ use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
-use crate::error::ApiResult;
+use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
-use shoal_model::Availability;
-use shoal_model::control::PlannedChange;
-use shoal_model::control::request::{ChooseMachine, ListTasks, UpdateNode};
+use shoal_model::control::request::{ChooseMachine, ListTasks, ReviewChange, UpdateNode};
+use shoal_model::control::{PlannedChange, Review};
+use shoal_model::{Availability, NodeId};
 use shoal_wire::v1::review::{
     CHECK_REMOVAL, CHOOSE_MACHINE, DRAIN, DRAIN_PROGRESS, DrainProgress, MachineChoice,
     MachineRemoval, NodeDrain, Warnings,
@@ -25,6 +25,12 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn drain(api: Api, call: V1<(), NodeDrain>) -> ApiResult<Warnings> {
     let node = cluster::node(&api, &call.name).await?.node;
+    if call.body.timeout_milliseconds != Some(0)
+        && let Some(why) = review_drain(&api, node.id).await?.group_refusal
+    {
+        let name = node.display_name();
+        return Err(ApiError::bad_request(format!("node `{name}` is not drained: {why}")));
+    }
     let warnings = cluster::review(&api, PlannedChange::Drain(node.id), call.body.force).await?;
     let mut spec = Box::new(node.spec);
     spec.availability = Availability::Drain;
@@ -41,7 +47,15 @@ async fn drain_progress(api: Api, call: V1) -> ApiResult<DrainProgress> {
     if progress.running.is_empty() || progress.is_node_down {
         super::drain::add_replacements(&mut progress, &node, &ask(&api, list(None)).await?);
     }
+    if node.drain().is_some() && !progress.running.is_empty() {
+        let waits = review_drain(&api, node.id).await?.group_waits;
+        progress.waiting = waits.into_iter().map(|wait| (wait.task, wait.reason)).collect();
+    }
     Ok(progress)
+}
+
+async fn review_drain(api: &Api, id: NodeId) -> ApiResult<Review> {
+    ask(api, ReviewChange { change: PlannedChange::Drain(id), force: true }).await
 }
 
 async fn choose(api: Api, call: V1<(), MachineChoice>) -> ApiResult<()> {

@@ -12,7 +12,9 @@ use shoal_model::ServiceId;
 use shoal_model::control::request::{
     AssignPath, PlanDrain, PlanNodeLoss, PlanRebalance, PlanReplacement, RebalanceServices,
 };
-use shoal_model::control::{HeldVolume, LostVolume, Pin, Rescue, ServicePlan};
+use shoal_model::control::{
+    GroupLoss, HeldVolume, LostVolume, MemberLoss, Pin, Rescue, ServicePlan,
+};
 use shoal_wire::v1::placement::{self as wire, DrainRequest, RebalanceRequest};
 use shoal_wire::v1::plan::{self, Plan};
 use shoal_wire::v1::replacement;
@@ -74,6 +76,7 @@ async fn what_if(api: Api, call: V1) -> ApiResult<wire::NodeLoss> {
             copy_as_of: as_of.map(rfc3339),
             failover_node: volume.failover_to,
             backup_at: volume.backup_at.map(rfc3339),
+            member: volume.member.map(write_member),
         }
     };
     Ok(wire::NodeLoss {
@@ -86,6 +89,7 @@ async fn what_if(api: Api, call: V1) -> ApiResult<wire::NodeLoss> {
         only_node: loss.is_only_node,
         sites: loss.sites,
         records: loss.records,
+        replica_groups: loss.replica_groups.into_iter().map(write_group).collect(),
         other_data: loss.other_data,
         only_manager: loss.is_only_manager,
         state_backup_at: loss.state_backup_at.map(rfc3339),
@@ -107,12 +111,21 @@ async fn plan_replacement(api: Api, call: V1) -> ApiResult<replacement::Replacem
     })
 }
 
+fn write_group(GroupLoss { text, obstacle, is_lasting }: GroupLoss) -> wire::GroupLoss {
+    wire::GroupLoss { text, obstacle, lasting: is_lasting }
+}
+
+fn write_member(MemberLoss { text, is_declared }: MemberLoss) -> wire::MemberLoss {
+    wire::MemberLoss { text, declared: is_declared }
+}
+
 fn write_held(volume: HeldVolume) -> replacement::HeldVolume {
     let mut written = replacement::HeldVolume {
         id: volume.id.to_string(),
         name: volume.name,
         used_by: volume.used_by,
         size_bytes: volume.size_bytes,
+        member: volume.member.map(write_member),
         ..replacement::HeldVolume::default()
     };
     written.rescue = match volume.rescue {

@@ -179,8 +179,9 @@ fn find(api: &Api, text: &str) -> ApiResult<Option<Node>> {
         return Ok(None);
     }
     let nodes = known_nodes(api)?;
+    let named = shoal_model::node::named(nodes.iter(), text);
     let rules: [&dyn Fn(&&Node) -> bool; 3] =
-        [&|node| node.id.to_string() == text, &|node| node.display_name() == text, &|node| {
+        [&|node| node.id.to_string() == text, &|node| named.contains(node), &|node| {
             !text.is_empty() && node.id.to_string().starts_with(text)
         }];
     let mut found = rules.into_iter().map(|rule| nodes.iter().filter(rule).collect::<Vec<_>>());

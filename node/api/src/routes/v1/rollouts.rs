@@ -145,6 +145,7 @@ pub(super) fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned:
         starts_run: plan.starts_run,
         obstacle: plan.obstacle,
         shortage: plan.shortage,
+        replica_group: plan.replica_group,
         unfinished: plan.unfinished,
         update_rules: plan.rules.map(crate::convert::service::write_rules),
     }

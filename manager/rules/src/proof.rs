@@ -1,7 +1,7 @@
 //! Whether a new task has proved itself. Its node reports that. Only for a task that was made below
 //! feature level 11, or outside of any replacement, it is inferred from the age of its last report.
 
-use super::inputs::{Inputs, is_serving};
+use crate::task::{is_behind_broken_path, is_serving};
 use crate::{Moment, Pass};
 use shoal_model::proof::{Proof, ProofTimes};
 use shoal_model::{NodeState, Service, Task};
@@ -20,14 +20,8 @@ pub struct Proofs<'a> {
 }
 
 /// Whether the task was made by an update or a planned replacement, and so has to prove itself.
-pub(super) const fn is_watched(task: &Task) -> bool {
+pub(crate) const fn is_watched(task: &Task) -> bool {
     task.proof_times.is_some() || task.monitor_ns.is_some()
-}
-
-impl<'a> Inputs<'a> {
-    pub(super) const fn proofs(&self) -> Proofs<'a> {
-        Proofs { state: self.state, service: self.service, now: self.now }
-    }
 }
 
 impl Proofs<'_> {
@@ -40,17 +34,19 @@ impl Proofs<'_> {
     }
 
     /// Whether the task may take over its slot: it serves on a reachable node, and has done so for
-    /// the minimum healthy time, or has passed a health check.
-    pub(super) fn has_passed(self, task: &Task) -> bool {
+    /// the minimum healthy time, or has passed a health check. On a node that the mesh does not
+    /// reach, it takes over from no task that can be reached.
+    pub(crate) fn has_passed(self, task: &Task) -> bool {
         let node = task.node_id.and_then(|id| self.state.node(id));
         is_serving(task)
             && node.is_some_and(|node| !node.is_down())
+            && !is_behind_broken_path(self.state, task)
             && (task.spec.has_health_check() || self.of(task) >= Proof::MinHealthy)
     }
 
     /// Whether the task has had its slot, even if it does not serve now. Unlike [`Self::of`], this
     /// is not put in doubt by a later change of its node, such as a drain.
-    pub(super) fn has_served(self, task: &Task) -> bool {
+    pub(crate) fn has_served(self, task: &Task) -> bool {
         if task.proof_times.is_some() {
             return task.status.proof > Proof::None;
         }
@@ -61,13 +57,14 @@ impl Proofs<'_> {
     }
 
     /// Asks for a pass when the inferred proof of the task grows. A report causes one anyway.
-    pub(super) fn watch(self, task: &Task, pass: &mut Pass) {
-        if task.proof_times.is_none()
-            && let Some((times, served)) = self.inferred(task)
-            && let Some(needed) = times.next_after(times.proof_after(served))
-        {
-            pass.wake_after(needed.saturating_sub(served));
-        }
+    pub(crate) fn watch(self, task: &Task, pass: &mut Pass) {
+        self.next_change(task).into_iter().for_each(|left| pass.wake_after(left));
+    }
+
+    /// The time until the inferred proof of the task grows.
+    pub(crate) fn next_change(self, task: &Task) -> Option<Duration> {
+        let (times, served) = self.inferred(task).filter(|_| task.proof_times.is_none())?;
+        Some(times.next_after(times.proof_after(served))?.saturating_sub(served))
     }
 
     /// The times that the task must serve for, and the time that it is taken to have served.
@@ -96,7 +93,7 @@ impl Proofs<'_> {
     }
 
     /// For how long a node that has died still counts as ready.
-    pub(super) fn blind_time(self) -> Duration {
+    pub(crate) fn blind_time(self) -> Duration {
         self.state.heartbeats().down_limit + DOWN_STORED_WITHIN
     }
 }
