@@ -29,5 +29,6 @@ soon lacks 'has little free memory' shoal deploy --plan
 has 'build; this plan' shoal deploy --plan
 
 update --update-monitor 1s --constraint-rm node.hostname==manager1 db
+soon is completed state db
 shoal volume move data
 soon is worker2 docker service ps --filter desired-state=running --format '{{.Node}}' db
