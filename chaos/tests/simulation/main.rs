@@ -103,7 +103,8 @@ mod ci {
 
     #[test]
     fn small_schedules_reach_every_feature_and_break_no_guarantee() {
-        schedules::search(0..80, 2).check();
+        // Canaries are rare, so the last three seeds are chosen to have one.
+        schedules::search((0..80).chain([110, 111, 150]), 2).check();
     }
 
     #[test]
