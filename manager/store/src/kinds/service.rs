@@ -158,7 +158,7 @@ impl Rules for Service {
         tasks.next().map(|_| "the service still has tasks")
     }
 
-    /// Unbinds the volumes of its slots, and records its virtual addresses as freed.
+    /// Unbinds the volumes of its slots, and records its virtual IPs as freed.
     fn release(&self, transaction: &mut Transaction<'_>) {
         let has_level = transaction.state.feature_level() >= level::V0_4;
         for vip in self.vips.iter().filter(|_| has_level) {
