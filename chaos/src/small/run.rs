@@ -330,9 +330,14 @@ impl<'a> SmallRun<'a> {
         let workers =
             Vec::from_iter(workers.map(|node| self.contacts.describe(world, &state, node)));
         let (traffic, running) = (&self.traffic, &self.running);
-        let scene =
-            Scene { world, state: &state, traffic, now, has_leader, workers: &workers, running };
-        let found = Vec::from_iter(self.observers.iter_mut().map(|it| it.observe(&scene)));
+        let services = self.observers.iter_mut().zip(&self.schedule.services);
+        let found = Vec::from_iter(services.map(|(observer, shape)| {
+            // Nothing reaches a service without a port or a route through the mesh.
+            let mut workers = workers.clone();
+            workers.iter_mut().for_each(|it| it.is_unreachable &= shape.port || shape.route);
+            let (state, workers) = (&state, &workers);
+            observer.observe(&Scene { world, state, traffic, now, has_leader, workers, running })
+        }));
         found
             .into_iter()
             .enumerate()
