@@ -179,6 +179,8 @@ impl User {
             guessed_paths: Vec::new(),
             variables: None,
             spared: Vec::new(),
+            accepted_losses: None,
+            volume_sharers: Vec::new(),
         })
     }
 
@@ -227,7 +229,7 @@ impl User {
         let mut spec = specs::service(format!("{}_{name}", self.stack), mode);
         spec.labels.insert(STACK_LABEL.to_owned(), self.stack.clone());
         spec.labels.insert(EDITION_LABEL.to_owned(), self.requests.to_string());
-        StackService { spec, keeps_replicas: false, dependencies: Vec::new() }
+        StackService { spec, keeps_replicas: false, dependencies: Vec::new(), is_built: false }
     }
 }
 

@@ -262,7 +262,7 @@ kinds! {
     BackupsUnknown = "backups_unknown",
     /// A repository lacks backups that the cluster has made and not removed.
     BackupsMissing = "backups_missing",
-    /// A deployer has turned a volume's backups off, or has made them rarer.
+    /// A deployer has turned a volume's backups off, or has weakened one of their settings.
     BackupsReduced = "backups_reduced",
     /// The cluster was restored from a backup, and has not been told that it is the real one.
     ClusterRestored = "cluster_restored",
@@ -286,6 +286,8 @@ kinds! {
     ReplicaGroupWaiting = "replica_group_waiting",
     /// A task has not ended, although its node has sent it SIGKILL.
     TaskUnkillable = "task_unkillable",
+    /// A service still runs although the current version of its stack does not have it.
+    ServiceOrphaned = "service_orphaned",
 }
 
 impl ConditionKind {

@@ -23,8 +23,8 @@ pub use plan::{
 };
 pub use progress::{
     CanaryHealth, CanaryView, Deployed, LockedStack, MemberView, NeededBind, Phase, PreviewView,
-    Running, ServiceProgress, StackChange, StackSummary, StackView, TaskFailure, VersionProgress,
-    VersionStanding,
+    Running, ServiceProgress, SparedService, StackChange, StackSummary, StackView, TaskFailure,
+    VersionProgress, VersionStanding,
 };
 pub use replacement::{HeldVolume, Pin, Replacement, Rescue};
 pub use request::{ControlRequest, Request, Steering};

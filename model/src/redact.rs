@@ -159,6 +159,7 @@ impl Redact for Service {
             runs: self.runs,
             defaults: self.defaults,
             stack: self.stack,
+            may_share_volumes: self.may_share_volumes,
         }
     }
 }
@@ -475,6 +476,7 @@ impl Redact for VolumeStatus {
             .chain(self.problem.as_mut())
             .chain(self.last_operation.iter_mut().filter_map(|operation| operation.error.as_mut()));
         texts.for_each(|text| *text = hidden(text));
+        self.reduced_policy = None;
         Self { backups: self.backups.redacted(), rehearsals: self.rehearsals.redacted(), ..self }
     }
 }
@@ -528,6 +530,7 @@ impl Redact for Secret {
             newest,
             older: Vec::new(),
             stack: self.stack,
+            is_backup_key: self.is_backup_key,
         }
     }
 }

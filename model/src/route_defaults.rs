@@ -5,9 +5,7 @@
 //! Swarm. These defaults are never written into a spec, so they come and go with the route and the
 //! data.
 
-use crate::spec::{
-    FailureAction, Mount, MountKind, PublishMode, ServiceSpec, UpdateConfig, UpdateOrder,
-};
+use crate::spec::{FailureAction, PublishMode, ServiceSpec, UpdateConfig, UpdateOrder};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -49,22 +47,8 @@ impl Defaults {
     /// Whether it is safe to roll back from `spec` automatically. It is not for a job, which would
     /// run again, nor with data, which may have been changed so that the old version can't read it.
     pub fn may_roll_back(self, spec: &ServiceSpec) -> bool {
-        let mut mounts = spec.task.container.mounts.iter();
-        self != Self::Swarm
-            && spec.job.is_none()
-            && !mounts.any(|it| holds_data(it) && !spec.task.binds_no_data(it))
+        self != Self::Swarm && spec.job.is_none() && !spec.task.leaves_data_to_next_version()
     }
-}
-
-/// Whether the mount is writable and outlives its task. An anonymous volume belongs to one task, so
-/// it counts only if it has options, which may lead to other storage.
-fn holds_data(mount: &Mount) -> bool {
-    let outlives_task = match &mount.kind {
-        MountKind::Volume { name, options, .. } => !name.is_empty() || !options.is_empty(),
-        MountKind::Bind { .. } => true,
-        MountKind::Tmpfs { .. } => false,
-    };
-    outlives_task && !mount.read_only
 }
 
 /// The update settings of a spec that gets the defaults of a route.
@@ -112,7 +96,7 @@ pub struct Rules {
 mod tests {
     use super::*;
     use crate::route::RouteSpec;
-    use crate::spec::PortConfig;
+    use crate::spec::{Mount, MountKind, PortConfig};
     use FailureAction::{Pause, Rollback};
     use UpdateOrder::{StartFirst, StopFirst};
 

@@ -118,6 +118,10 @@ pub enum Method {
     RelayedNetFeed = 190,
     /// That manager's call to the leader. Its first frame is the id of the node.
     ForwardedNetFeed = 191,
+    /// Which directories have an SQLite file ([`crate::sqlite::FindSqlite`]).
+    FindSqlite = 192,
+    /// What the tasks of some routes respond ([`crate::route_probe::ProbeRoutes`]).
+    ProbeRoutes = 193,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -138,7 +142,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 54] = [
+    pub const ALL: [Self; 56] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -175,6 +179,8 @@ impl Method {
         Self::Memory,
         Self::MissingPaths,
         Self::InspectPaths,
+        Self::FindSqlite,
+        Self::ProbeRoutes,
         Self::WrittenCopies,
         Self::Resources,
         Self::Images,
@@ -237,6 +243,8 @@ impl Method {
             | Self::Memory
             | Self::MissingPaths
             | Self::InspectPaths
+            | Self::FindSqlite
+            | Self::ProbeRoutes
             | Self::WrittenCopies
             | Self::Resources
             | Self::TakeImage

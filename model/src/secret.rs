@@ -69,6 +69,10 @@ pub struct Secret {
     /// Set by the store. Read it with [`Self::stack`].
     #[serde(default, with = "crate::codec::Added::<9, 633>")]
     pub stack: crate::RecordedStack,
+    /// An admin has set the secret up for backups. It stays out of the reach of deployers even if
+    /// they turn those backups off.
+    #[serde(default, with = "crate::codec::Added::<11, 168>")]
+    pub is_backup_key: bool,
 }
 
 /// A secret or a config as a file in a container, or a secret as a variable of its processes.

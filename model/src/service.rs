@@ -184,6 +184,9 @@ pub struct Service {
     /// Set by the store. Read it with [`Self::stack`].
     #[serde(default, with = "crate::codec::Added::<9, 630>")]
     pub stack: crate::RecordedStack,
+    /// Its stack's last deployment has found that two tasks may write its volumes during an update.
+    #[serde(default, with = "crate::codec::Added::<11, 167>")]
+    pub may_share_volumes: bool,
 }
 
 impl Service {
@@ -321,14 +324,24 @@ impl Service {
 
     /// A new task starts beside the old one. A named volume rules that out, and so does
     /// `--on-partition stop`, which promises that a slot never runs twice. Under the defaults of a
-    /// route, tasks may share a volume that they only read.
+    /// route, tasks may share a volume that they only read. Volumes that are declared for several
+    /// writers are shared during an update, but not while they move to another node.
     pub fn starts_first(&self) -> bool {
         self.starts_first_by(&self.rollout())
+            && (!self.shares_written_volumes() || self.unfinished_update().is_some())
+    }
+
+    /// Whether the old and the new task of an update may write its volumes at the same time.
+    pub fn shares_written_volumes(&self) -> bool {
+        let is_for_sharing = |name: &str| self.spec.declares_many_writers(name);
+        self.may_share_volumes && self.spec.task.written_volumes().all(is_for_sharing)
     }
 
     fn starts_first_by(&self, config: &UpdateConfig) -> bool {
         config.order == UpdateOrder::StartFirst
-            && (self.spec.task.named_volumes().next().is_none() || self.has_route_defaults())
+            && (self.spec.task.named_volumes().next().is_none()
+                || self.has_route_defaults()
+                || self.shares_written_volumes())
             && self.spec.effective_on_partition() == OnPartition::Keep
     }
 

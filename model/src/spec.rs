@@ -612,15 +612,6 @@ impl TaskSpec {
         self.readiness.is_some() || kind.is_some_and(|kind| kind != "NONE")
     }
 
-    /// Whether the task can change files that outlive it, in a named volume or on the host.
-    pub fn writes_data(&self) -> bool {
-        self.container.mounts.iter().any(|mount| match &mount.kind {
-            MountKind::Volume { name, .. } => !name.is_empty() && !mount.read_only,
-            MountKind::Bind { .. } => !mount.read_only && !self.binds_no_data(mount),
-            MountKind::Tmpfs { .. } => false,
-        })
-    }
-
     /// Whether the mount is a bind whose rule says that it holds no data, as a socket does.
     pub fn binds_no_data(&self, mount: &Mount) -> bool {
         matches!(mount.kind, MountKind::Bind { .. })
@@ -710,19 +701,13 @@ impl ServiceSpec {
     /// Why its tasks are never moved while they run, as the end of a sentence. `None`: they may be.
     pub fn why_immovable(&self) -> Option<&'static str> {
         let task = &self.task;
-        let has_data = task.writes_data()
-            || task
-                .container
-                .mounts
-                .iter()
-                .any(|mount| matches!(mount.kind, MountKind::Volume { .. }));
         let is_local = task.node_network == Some(NodeNetwork::Host)
             || !task.local_networks.is_empty()
             || self.endpoint.ports.iter().any(|port| port.mode == PublishMode::Host);
         let reasons = [
             (self.job.is_some(), "it is a job"),
             (self.mode == ServiceMode::Global, "it is a global service"),
-            (has_data, "its tasks have volumes, or write to their nodes"),
+            (task.has_local_files(), "its tasks have volumes, or write to their nodes"),
             (self.together == crate::placement::Together::Stack, "its stack runs on one node"),
             (is_local, "its tasks are reached through their own nodes"),
             (

@@ -161,7 +161,8 @@ pub struct Deployment {
     pub obsolete: Vec<ServiceId>,
     /// What was pruned so far, such as `service shop_old`.
     pub pruned: Vec<String>,
-    /// Why a network, secret or config could not be written. No service is released then.
+    /// Why a network, secret or config could not be written, so that no service is released. Or
+    /// which route the deployment has broken.
     pub error: Option<String>,
     /// Set once the deployment goes back. It then releases and prunes nothing more, and ends as
     /// failed.
@@ -186,6 +187,10 @@ pub struct Deployment {
     /// another. The stack's volumes from before have begun empty by the user's choice.
     #[serde(default, with = "Added::<10, 743>")]
     pub ignored_data_until: Option<Timestamp>,
+    /// The services whose updates may run two tasks on one volume. Their nodes had found no SQLite
+    /// file when the version was committed.
+    #[serde(default, with = "Added::<11, 160>")]
+    pub volume_sharers: Vec<String>,
 }
 
 /// The return of a deployment's services to the versions that they had before it.
@@ -208,6 +213,25 @@ pub enum CanaryStage {
     Promoting,
     /// The deployment has gone on as an ordinary one since this time.
     Promoted(Timestamp),
+}
+
+/// A destructive effect of a deployment, which needs the user's consent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loss {
+    pub kind: LossKind,
+    /// The name of the service.
+    pub service: String,
+    /// What is lost, and how to keep it.
+    pub text: String,
+}
+
+/// What a service loses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LossKind {
+    /// The service runs, and would have no route left.
+    LastRoute,
+    /// The service would start without data that it has written.
+    Data,
 }
 
 /// How a version is deployed.
@@ -396,6 +420,9 @@ pub struct StackService {
     /// The file gives no number of replicas, so a service that exists keeps its current number.
     pub keeps_replicas: bool,
     pub dependencies: Vec<Dependency>,
+    /// The project builds the service's image.
+    #[serde(default, with = "Added::<11, 161>")]
+    pub is_built: bool,
 }
 
 /// An entry of `depends_on`.

@@ -89,6 +89,7 @@ pub fn service(id: ServiceId, spec: ServiceSpec) -> Service {
         runs: Runs::default(),
         defaults: Default::default(),
         stack: Default::default(),
+        may_share_volumes: false,
     }
 }
 

@@ -11,6 +11,19 @@ await test("unanswered requests are errors", () => {
   assert.equal(sum.errors, 11);
 });
 
+await test("a version with few slow requests does not set the percentile of all", () => {
+  const version = (...buckets: [number, number][]) => ({
+    Requests: [0],
+    Errors: [0],
+    P95Ms: [null],
+    Total: {},
+    Durations: buckets.map(([MaxMs, Requests]) => ({ MaxMs, Requests })),
+  });
+  const Series = [version([100, 94], [5010, 6]), version([100, 900])];
+  const sum = sumTraffic({ Times: [0], StepSeconds: 60, Series } as V1["RouteTraffic"]);
+  assert.equal(sum.p95Ms, 100);
+});
+
 await test("a pasted address becomes the name of a route", () => {
   assert.deepEqual(["https://a.test/", "http://a.test/b?c", " a.test/b"].map(routeName), [
     "a.test",

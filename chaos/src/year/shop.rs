@@ -132,6 +132,7 @@ fn service(spec: ServiceSpec) -> Content {
         spec,
         keeps_replicas: false,
         dependencies: Vec::new(),
+        is_built: false,
     }))
 }
 

@@ -102,6 +102,8 @@ impl Team {
             guessed_paths: Vec::new(),
             variables: None,
             spared: Vec::new(),
+            accepted_losses: None,
+            volume_sharers: Vec::new(),
         })
         .await;
         let ended = |state: &State| {

@@ -19,13 +19,15 @@ const MIXED_BYTES_MIN: usize = 5;
 /// From this length on, a value is hidden where it is a whole word in a task's log. Hiding a
 /// shorter one would only reveal what it is.
 const WORD_BYTES_MIN: usize = 3;
+/// No word of Shoal's own sentences is longer.
+const PROSE_BYTES_MAX: usize = 15;
 /// A longer value is no password, and its encodings are not looked for.
 const ENCODED_BYTES_MAX: usize = 1_024;
 /// The punctuation that common libraries leave as it is in a URL, beside `-`, `.` and `_`.
 const KEPT_IN_URLS: [&str; 7] = ["", "~", "*", "~/", "~!*'()", "~$&+,;=", "~!*'()$&+,"];
 const SEPARATORS: [char; 8] = [' ', '\t', '"', '\'', '\\', ',', ':', '='];
 /// Stands for a value of which it is not known how variables have made it.
-const HIDDEN: &str = "(hidden)";
+pub(crate) const HIDDEN: &str = "(hidden)";
 
 static INSTALLED: Mutex<Option<Mask>> = Mutex::new(None);
 
@@ -64,6 +66,11 @@ pub(crate) fn lifted<T>(print: impl FnOnce() -> T) -> T {
 /// The text as the installed mask shows it.
 pub(crate) fn text(text: &str) -> String {
     INSTALLED.lock().as_ref().map_or_else(|| text.to_owned(), |mask| mask.text(text))
+}
+
+/// A text of another program, such as a build's output, as the installed mask shows it.
+pub(crate) fn foreign(text: &str) -> String {
+    INSTALLED.lock().as_ref().map_or_else(|| text.to_owned(), |mask| mask.foreign(text))
 }
 
 /// A task's log as the installed mask shows it.
@@ -142,8 +149,19 @@ impl Mask {
         }
     }
 
-    /// Hides the values that can be told from the words around them.
+    /// Hides the values in one of Shoal's own sentences. A value that is an ordinary word, such as
+    /// `production`, is hidden only where it is quoted or assigned. Elsewhere the word is Shoal's,
+    /// and hiding it would garble the sentence and reveal the value.
     pub(crate) fn text(&self, text: &str) -> String {
+        self.replace(text, &self.values, |before, value, after| {
+            let is_data = before.ends_with(['"', '\'', '=', ':', '/']) || after.starts_with('@');
+            (is_distinct(value) && (is_data || !is_prose(value)))
+                || (before.ends_with('`') && after.starts_with('`'))
+        })
+    }
+
+    /// Hides the values that can be told from the words around them.
+    pub(crate) fn foreign(&self, text: &str) -> String {
         self.replace(text, &self.values, |before, value, after| {
             is_distinct(value) || (before.ends_with('`') && after.starts_with('`'))
         })
@@ -192,7 +210,7 @@ impl Mask {
         let [mut shown_old, shown_new] = [old, new].map(|value| match (variable, value.as_str()) {
             (Some(_), Some(text)) => {
                 let template = templates.and_then(|all| all.get(text)).cloned();
-                Value::from(template.unwrap_or_else(|| self.text(text)))
+                Value::from(template.unwrap_or_else(|| self.foreign(text)))
             }
             _ => self.setting(value),
         });
@@ -207,7 +225,7 @@ impl Mask {
             Some(name) if self.items.contains_key(name) => {
                 self.replace(field, &self.values, is_word)
             }
-            _ if has_users_key => self.text(field),
+            _ if has_users_key => self.foreign(field),
             _ => field.clone(),
         };
         Change { field, old: shown_old, new: shown_new }
@@ -217,7 +235,7 @@ impl Mask {
     fn setting(&self, value: &Value) -> Value {
         match value {
             Value::String(text) => {
-                self.replace(&self.text(text), &self.in_settings, is_word).into()
+                self.replace(&self.foreign(text), &self.in_settings, is_word).into()
             }
             Value::Array(items) => Value::Array(items.iter().map(|it| self.setting(it)).collect()),
             Value::Object(fields) => Value::Object(
@@ -306,6 +324,13 @@ fn is_word(before: &str, _value: &str, after: &str) -> bool {
     !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
 }
 
+/// Whether the value could be a word in a sentence.
+fn is_prose(value: &str) -> bool {
+    let rest = value.strip_prefix(|first: char| first.is_ascii_alphabetic());
+    value.len() <= PROSE_BYTES_MAX
+        && rest.is_some_and(|rest| rest.chars().all(|it| it.is_ascii_lowercase() || it == '-'))
+}
+
 fn is_distinct(value: &str) -> bool {
     let is_mixed = value.contains(char::is_alphabetic) && !value.chars().all(char::is_alphabetic);
     value.len() >= if is_mixed { MIXED_BYTES_MIN } else { DISTINCT_BYTES_MIN }
@@ -350,6 +375,8 @@ mod tests {
             ("hunter2", "login with xhunter2 failed", "login with x${A} failed"),
             ("1", "`1`: 1 of 1 tasks", "`${A}`: 1 of 1 tasks"),
             ("postgres", "shoal logs shop_postgres", "shoal logs shop_postgres"),
+            ("production", "target production, from a file", "target production, from a file"),
+            ("password", "its password, in pg://u:password@db", "its password, in pg://u:${A}@db"),
             ("first line\nsecond line", "| second line", "| ${A}"),
         ] {
             assert_eq!(mask("environment.X", value).text(text), expected);

@@ -21,8 +21,8 @@ pub(crate) fn container(
     files: &Files<'_>,
     dialect: Dialect,
 ) -> ContainerSpec {
-    let mut args = service.read("command", |node| command_line::words(node, dialect));
-    let command = service.read("entrypoint", |node| entrypoint(node, &mut args, dialect));
+    let args = service.read("command", |node| command_line::words(node, dialect));
+    let command = service.read("entrypoint", |node| entrypoint(node, &args, dialect));
     let added = capabilities(service.items("cap_add"));
     let dropped = capabilities(service.items("cap_drop"));
     let mut privileges = Privileges::default();
@@ -61,15 +61,17 @@ pub(crate) fn container(
 
 /// An empty entrypoint clears that of the image. The API can only replace it, so the `command`
 /// takes its place.
-fn entrypoint(node: &Node, command: &mut Vec<String>, dialect: Dialect) -> Result<Vec<String>> {
+fn entrypoint(node: &Node, command: &[String], dialect: Dialect) -> Result<Vec<String>> {
     let words = command_line::words(node, dialect)?;
     if !words.is_empty() && words != [""] {
         return Ok(words);
     }
     if command.is_empty() {
         node.disregard("the image's entrypoint stays unless there is a `command`");
+        return Ok(Vec::new());
     }
-    Ok(std::mem::take(command))
+    // In a spec, an empty list stands for the image's entrypoint, and one empty word for none.
+    Ok(vec![String::new()])
 }
 
 /// Sorted as Docker sorts them. A variable without a value is removed from the image's.

@@ -141,6 +141,7 @@ fn stack(
         disabled,
         guessed_paths: project.guessed_paths(),
         warnings,
+        has_ignored_routes: project.report.has_ignored_routes.get(),
     })
 }
 
@@ -244,7 +245,8 @@ impl Context<'_> {
             dependencies.filter_map(|(key, it)| it.reported(self.dependency(key, it))?).collect();
         finish(fields);
         extensions::check_open_mappings(node);
-        Ok(Service { name, place: node.place(), spec, dependencies, build, pull })
+        let is_built = build.is_some();
+        Ok(Service { name, place: node.place(), spec, dependencies, build, is_built, pull })
     }
 
     /// Adds the routes in `x-routes` to those that the service's label has set. They name a secret

@@ -10,6 +10,8 @@ use crate::node::Node;
 /// The top-level key that chooses between Compose's dialect and Swarm's.
 pub(crate) const DIALECT: &str = "x-dialect";
 pub(crate) const PATHS: &str = "x-paths";
+const ROUTES: &str = "x-routes";
+const ROUTES_ADVICE: &str = "host names and their options are `x-routes`, under a service";
 
 /// The keys that begin with `x-` and are Shoal's, by the kind of object that has them.
 const EXTENSIONS: [(&str, &[Key]); 5] = [
@@ -47,7 +49,7 @@ const GUESSES: [(&str, &str); 19] = [
     ),
     (
         "route routing domain host hostname url ingress proxy tls ssl http certificate redirect port expose sticky auth",
-        "host names and their options are `x-routes`, under a service",
+        ROUTES_ADVICE,
     ),
     (
         "autoscale autoscaling autoscaler scale scaling hpa",
@@ -102,17 +104,30 @@ pub(crate) fn warn_if_mistaken(key: &str, node: &Node, known: &[&str]) {
     let place = Node { key: key.into(), ..node.with_text("") };
     let mut beside = known.iter().filter(|own| own.starts_with("x-"));
     if let Some(meant) = beside.find(|own| is_close(key, own)) {
+        note_routes(node, meant);
         place.warn(format!("it has no effect; did you mean `{meant}`?"));
     } else if let Some(advice) = misplaced(key) {
+        note_routes(node, key);
         place.disregard(&advice);
     } else if let Some(advice) = guessed(key).filter(|_| !node.has_anchor()) {
+        if advice == ROUTES_ADVICE {
+            note_routes(node, ROUTES);
+        }
         place.disregard(advice);
+    }
+}
+
+/// Records that a key without effect was meant for routes, if `key` is that one or nearly so.
+fn note_routes(node: &Node, key: &str) {
+    if is_close(key, ROUTES) {
+        node.source.report.has_ignored_routes.set(true);
     }
 }
 
 /// Warns of a key in a place where Shoal has none, if it is one of Shoal's or nearly so.
 pub(crate) fn warn_if_misplaced(key: &str, node: &Node) {
     if let Some(advice) = misplaced(key) {
+        note_routes(node, key);
         Node { key: key.into(), ..node.with_text("") }.disregard(&advice);
     }
 }

@@ -71,7 +71,7 @@ pub use stack::{
 };
 pub use standalone::{edited, standalone};
 pub use supply::Supply;
-pub use taken::{LocalSecret, Taken};
+pub use taken::{Blank, BlankPlace, LocalSecret, Taken};
 pub use targets::Target;
 pub use together::spreads_itself;
 
@@ -85,6 +85,7 @@ pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Resul
         dir: "/".into(),
         files: &["compose.yaml".into()],
         env_files: &[],
+        target_env_files: &[],
         profiles: &[],
         variables: Default::default(),
         interpolate: true,

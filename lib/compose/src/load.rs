@@ -7,7 +7,7 @@ use crate::keys::TARGETS;
 use crate::node::{Body, Entries, Files, Node, SourceFile, joined, unreadable};
 use crate::path_names::PathSource;
 use crate::report::{Report, suggestion};
-use crate::supply::{Ledger, Supply, refuse_stored};
+use crate::supply::{Ledger, Supply, USUAL_ENV_FILE, refuse_stored};
 use crate::targets::{self, Target};
 use crate::variables::{EnvFile, Interpolation};
 use crate::{merge, read, short, yaml};
@@ -32,6 +32,9 @@ pub struct Input<'a> {
     pub files: &'a [PathBuf],
     /// The files to read variables from instead of `.env`.
     pub env_files: &'a [PathBuf],
+    /// The files that a service reads if its `env_file` is the project's `.env`: those of a target.
+    /// If there are none, it reads `.env`.
+    pub target_env_files: &'a [PathBuf],
     pub profiles: &'a [String],
     pub variables: BTreeMap<String, String>,
     pub interpolate: bool,
@@ -174,6 +177,9 @@ fn merged<'a>(input: &Input<'a>, ledger: Ledger<'a>, report: Rc<Report>) -> Resu
     }
     let mut loader = Loader { ledger, ..Loader::new(input, report.clone()) };
     let mut root = loader.project(&files, None, &env_files, &outer)?;
+    if let Some(file) = input.target_env_files.last() {
+        loader.ledger.redirect_env(&mut root, &joined(&input.dir, file));
+    }
     let from_variable = root.source.variables.get("COMPOSE_PROFILES").cloned().unwrap_or_default();
     let profiles: Vec<&str> = match input.profiles {
         [] => from_variable.text.split(',').map(str::trim).collect(),
@@ -379,10 +385,13 @@ impl<'a, 'b> Loader<'a, 'b> {
             let own = found.get(name).filter(|own| scope.is_empty() && own.has(Origin::Local));
             own.is_none_or(|own| own.text != value.text)
         });
+        let stack = self.ledger.supply.and_then(|supply| supply.stack);
+        let name = found.get(PROJECT_NAME).filter(|_| scope.is_empty());
+        self.ledger.has_local_name |=
+            name.is_some_and(|name| name.has(Origin::Local) && Some(name.text.as_str()) == stack);
         all.extend(found.into_iter().chain(winning));
         // As in Compose, `COMPOSE_PROJECT_NAME` is set last, so the lines of `.env` have used that
         // file's own value for it. Every checkout gets the same name, so its origin counts as git.
-        let stack = self.ledger.supply.and_then(|supply| supply.stack);
         if let Some(name) = stack.filter(|_| !outer.contains_key(PROJECT_NAME)) {
             all.insert(PROJECT_NAME.to_owned(), Filled::named(PROJECT_NAME, name, Origin::Git));
         }
@@ -525,11 +534,14 @@ impl<'a, 'b> Loader<'a, 'b> {
                 let paths = listed.iter().filter_map(|file| file.get("path")?.path().ok());
                 self.env_paths.extend(paths);
             }
-            each(listed, |file| self.env_file(file, &mut found));
+            let replaced = each(listed, |file| self.env_file(file, key == "env_file", &mut found));
             // A section of the wrong shape is skipped here. The conversion reports it later.
             let Ok(entries) = service.section(section) else { continue };
             for (name, value) in found {
                 entries.entry(name).or_insert_with(|| files.with_filled(value));
+            }
+            if replaced.contains(&true) {
+                self.ledger.note_replaced_env(|name| entries.contains_key(name));
             }
         }
         let build = service.get_mut("build").and_then(|build| build.get_mut("args"));
@@ -554,14 +566,35 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(())
     }
 
-    fn env_file(&mut self, file: &Node, found: &mut Variables) -> Result<()> {
+    /// Adds the variables of one entry of `env_file` or `label_file`. Returns whether a target's
+    /// files have taken the place of `.env`, which they do only if `is_env`.
+    fn env_file(&mut self, file: &Node, is_env: bool, found: &mut Variables) -> Result<bool> {
         let mut fields = Fields::of(file)?;
         let written = fields.required("path", file)?;
         let path = written.path()?;
-        let scope = self.ledger.name_of(&path, written.text()?);
         let is_optional = fields.with("required", read::flag) == Some(false);
         let raw = fields.word("format", &["raw"]).is_some();
         fields.done();
+        let others = self.input.target_env_files.iter().map(|it| joined(&self.input.dir, it));
+        let others: Vec<_> = others.collect();
+        let is_usual = path == joined(&self.ledger.dir, Path::new(USUAL_ENV_FILE));
+        let is_replaced = is_env && is_usual && !others.is_empty() && !others.contains(&path);
+        for path in if is_replaced { others } else { vec![path] } {
+            let shown = if is_replaced { &path.display().to_string() } else { written.text()? };
+            let scope = self.ledger.name_of(&path, shown);
+            self.read_env_file(file, (path, scope), (is_optional, raw), found)?;
+        }
+        Ok(is_replaced)
+    }
+
+    /// `scope` is the name under which the cluster stores the file's variables.
+    fn read_env_file(
+        &mut self,
+        file: &Node,
+        (path, scope): (PathBuf, String),
+        (is_optional, raw): (bool, bool),
+        found: &mut Variables,
+    ) -> Result<()> {
         let is_stored = self.ledger.has_file(&scope);
         let text = match self.fill.files.text(&path) {
             Err(err) if is_stored && is_absent(&err) => {

@@ -23,6 +23,8 @@ pub(crate) struct Report {
     /// The number of errors, including repeated ones.
     error_count: Cell<usize>,
     warnings: RefCell<BTreeSet<Message>>,
+    /// A key that was meant for routes has no effect.
+    pub(crate) has_ignored_routes: Cell<bool>,
 }
 
 impl Report {

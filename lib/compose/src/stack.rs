@@ -31,6 +31,8 @@ pub struct Stack {
     pub guessed_paths: Vec<String>,
     /// The warnings about the files, each beginning with `FILE:LINE`.
     pub warnings: Vec<String>,
+    /// A key that was probably meant for routes is misspelt or misplaced, and has no effect.
+    pub has_ignored_routes: bool,
 }
 
 /// A network of a stack.
@@ -75,6 +77,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     pub dependencies: Vec<Dependency>,
     pub build: Option<Build>,
+    /// The file has a `build` for it, even if the deployment needs none and has taken it away.
+    pub is_built: bool,
     pub pull: Option<Pull>,
 }
 

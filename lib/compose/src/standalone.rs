@@ -46,6 +46,7 @@ pub fn edited(
         dir: PathBuf::new(),
         files: &files,
         env_files: &[],
+        target_env_files: &[],
         profiles: &[],
         variables: [(PROJECT_NAME.to_owned(), name.to_owned())].into(),
         interpolate: true,

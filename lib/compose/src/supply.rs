@@ -1,12 +1,14 @@
 //! Chooses between the variables of this computer's files and those that the cluster stores.
 
 use crate::filled::{Filled, OF_COMMAND, Origin, Variable, Variables};
-use crate::node::{Node, PathStart};
+use crate::node::{Body, Node, PathStart};
 use shoal_wire::v1::variables::{StackVariables, TextPiece, VariableKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+/// The env file that Compose reads unless another is named.
+pub(crate) const USUAL_ENV_FILE: &str = ".env";
 /// Where a text names files of this computer. `*` is every item or value.
 const LOCAL_PATHS: &str = "include services.*.env_file services.*.label_file services.*.extends \
     services.*.security_opt services.*.build secrets.*.file configs.*.file";
@@ -67,6 +69,12 @@ pub(crate) struct Ledger<'a> {
     pub(crate) lacking: BTreeSet<VariableKey>,
     /// The variables that have chosen files or profiles.
     pub(crate) structural: Vec<Rc<Variable>>,
+    /// A target's file has taken the place of `.env` in a service.
+    pub(crate) has_replaced_env: bool,
+    /// The variables that such a service has had from `.env`, and now lacks.
+    pub(crate) lost: BTreeSet<String>,
+    /// The stack has its name from a file that git does not have.
+    pub(crate) has_local_name: bool,
 }
 
 impl<'a> Ledger<'a> {
@@ -89,6 +97,31 @@ impl<'a> Ledger<'a> {
 
     pub(crate) fn has_file(&self, name: &str) -> bool {
         self.supply.is_some_and(|supply| supply.stored.files.iter().any(|file| file == name))
+    }
+
+    /// Gives a target's `file` to the binds, secrets and configs that name the project's `.env`.
+    pub(crate) fn redirect_env(&self, root: &mut Node, file: &Path) {
+        let usual = self.dir.join(USUAL_ENV_FILE);
+        visit(root, "secrets.*.file configs.*.file services.*.volumes.*.source", &mut |node| {
+            let start = node.as_text().and_then(|text| text.strip_suffix(USUAL_ENV_FILE));
+            let Some(start) = start.filter(|_| node.path().is_ok_and(|it| it == usual)) else {
+                return;
+            };
+            match file.strip_prefix(&self.dir) {
+                Ok(name) => node.body = Body::Text(format!("{start}{}", name.display())),
+                Err(_) => node.refuse(
+                    "the target's env file takes the place of `.env`, so it must be in the project",
+                ),
+            }
+        });
+    }
+
+    /// Notes that a service gets a target's file in place of `.env`. `has` tells which variables it
+    /// gets.
+    pub(crate) fn note_replaced_env(&mut self, has: impl Fn(&str) -> bool) {
+        self.has_replaced_env = true;
+        let earlier = self.deployed.keys().filter(|key| key.file == USUAL_ENV_FILE);
+        self.lost.extend(earlier.filter(|key| !has(&key.name)).map(|key| key.name.clone()));
     }
 
     pub(crate) fn origin_of(&self, path: &Path) -> Origin {

@@ -8,7 +8,7 @@ use crate::filled::{Filled, OF_COMMAND, Origin, Variable};
 use crate::load::Project;
 use crate::node::{Body, Node};
 use crate::stack::{Namespace, Secret, Stack};
-use crate::supply::Ledger;
+use crate::supply::{Ledger, USUAL_ENV_FILE};
 use shoal_model::secret::SecretKind;
 use shoal_model::variables::fingerprint;
 use shoal_wire::v1::variables::{Filling, TakenVariable, TakenVariables, TextPiece, VariableKey};
@@ -35,6 +35,27 @@ pub struct Taken {
     pub has_local_file: bool,
     /// The values that went into secrets, by their names. A task may print one.
     pub in_secrets: BTreeMap<String, String>,
+    /// The variables that services have had from `.env`, and that the target's file lacks.
+    pub lost: BTreeSet<String>,
+    /// Only a file that git does not have names the stack, so a fresh clone would deploy another.
+    pub has_local_name: bool,
+    pub blanks: Vec<Blank>,
+}
+
+/// A place in the files at which a variable is not set, and has no default.
+#[derive(Debug, Clone)]
+pub struct Blank {
+    pub variable: String,
+    pub place: BlankPlace,
+}
+
+/// Where a [`Blank`] is.
+#[derive(Debug, Clone)]
+pub enum BlankPlace {
+    /// At these keys below the service with this name.
+    Service(String, Vec<String>),
+    /// In the data of the secret with this name, which has this fingerprint.
+    Secret { name: String, fingerprint: String },
 }
 
 /// A secret whose data a fresh clone lacks.
@@ -64,6 +85,8 @@ impl Project<'_> {
             let node = self.root.get("secrets").and_then(|all| all.get(&secret.key));
             node.into_iter().for_each(|node| survey.secret(secret, node));
         }
+        let is_named = self.root.text_at("name").is_some_and(|name| name == stack.name);
+        survey.taken.has_local_name = self.ledger.has_local_name && !is_named;
         self.report.verdict(Ok(survey.finish()))
     }
 
@@ -169,11 +192,17 @@ impl Survey<'_> {
             }
             _ => (String::new(), path),
         };
+        self.note_blanks(filled, BlankPlace::Service(service.clone(), path.to_vec()));
         if !filled.spans.is_empty() {
             let filling = Filling { service, path: path.to_vec(), pieces: pieces.clone() };
             self.taken.request.fillings.push(filling);
         }
         pieces
+    }
+
+    fn note_blanks(&mut self, filled: &Filled, place: BlankPlace) {
+        let unset = filled.shown.iter().find(|variable| variable.origin == Origin::Unset);
+        self.taken.blanks.extend(unset.map(|it| Blank { variable: it.key.name.clone(), place }));
     }
 
     fn check(&self, node: &Node, Variable { key, value, origin, .. }: &Variable) {
@@ -268,6 +297,8 @@ impl Survey<'_> {
         let mut file = path.map(|path| ledger.name_of(&path, &path.to_string_lossy()));
         if let Some(filled) = node.secret_text() {
             self.note(&filled.shown, Usage::InSecret);
+            let (name, fingerprint) = (secret.name.clone(), fingerprint(&data.0));
+            self.note_blanks(filled, BlankPlace::Secret { name, fingerprint });
             let values = filled.spans.iter().map(|(_, it)| (it.key.name.clone(), it.value.clone()));
             self.taken.in_secrets.extend(values);
             self.note(&filled.tested, Usage::Tested);
@@ -317,6 +348,11 @@ impl Survey<'_> {
             self.differs(key);
             self.taken.request.removed.push(key.clone());
         }
+        // What was stored from `.env` has the values of another target.
+        let replaced = ledger.stored.keys().filter(|key| key.file == USUAL_ENV_FILE);
+        let replaced = replaced.filter(|_| ledger.has_replaced_env).map(|key| (*key).clone());
+        self.taken.request.removed.extend(replaced);
+        self.taken.lost.clone_from(&ledger.lost);
         let used = self.used.into_iter().map(|(key, value)| TakenVariable { key, value });
         self.taken.request.used = used.collect();
         self.taken.has_local_file = !ledger.variable_files.is_empty();
@@ -336,9 +372,8 @@ impl Survey<'_> {
             // secrets is compared instead. Here only an empty value counts as different.
             (Origin::Local, Some(None)) => value.is_empty(),
             (Origin::Git, Some(None)) => true,
-            (Origin::Local, None) => {
-                self.ledger.has_file(&key.file) || deployed.is_some_and(|it| it.text != *value)
-            }
+            // A line that was only added replaces nobody's value.
+            (Origin::Local, None) => deployed.is_some_and(|it| it.text != *value),
             _ => false,
         };
         if differs {

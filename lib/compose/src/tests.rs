@@ -241,6 +241,7 @@ fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
         dir: "/app".into(),
         files: if files.is_empty() { &usual } else { &files },
         env_files: &after("--env-file").map(PathBuf::from).collect::<Vec<_>>(),
+        target_env_files: &[],
         profiles: &after("--profile").map(str::to_owned).collect::<Vec<_>>(),
         variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         interpolate: words[0] != "config-raw",

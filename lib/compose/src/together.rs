@@ -23,13 +23,20 @@ pub(crate) fn settle(services: &mut [(&Node, Service)], basis: &StackBasis) {
     if let Some(node) = user.filter(|_| basis.spread) {
         warn_of_host(node);
     }
+    let mut users = BTreeMap::<String, usize>::new();
+    for mount in services.iter().flat_map(|it| mounts(&it.1.spec)).filter(|it| is_local_volume(it))
+    {
+        *users.entry(mount.source.clone()).or_default() += 1;
+    }
     for (_, Service { spec, .. }) in services {
+        let shares_volume = mounts(spec).iter().any(|it| users.get(&it.source) > Some(&1));
+        let is_spread = spreads_itself(spec) && !(shares_volume && has_idle_limit(spec));
         let has_data =
             mounts(spec).iter().any(|it| is_one_volume(it) || is_bind(it) || is_project_files(it));
         let implied = if user.is_some() && !basis.spread {
             Some(Together::Stack)
         } else {
-            (has_data && !spreads_itself(spec)).then_some(Together::Data)
+            (has_data && !is_spread).then_some(Together::Data)
         };
         spec.shoal.together = spec.shoal.together.or(implied);
         basis.many_writers.iter().for_each(|volume| allow_writers(spec, volume));
@@ -135,6 +142,14 @@ pub fn spreads_itself(spec: &ServiceSpec) -> bool {
         || spec.shoal.apart.iter().any(|rule| rule.service == spec.name)
 }
 
+/// Whether the service has one task, so that a limit per node or a preference spreads nothing.
+fn has_idle_limit(spec: &ServiceSpec) -> bool {
+    spec.mode.global.is_none()
+        && spec.mode.global_job.is_none()
+        && !has_several_tasks(spec)
+        && spec.shoal.apart.is_empty()
+}
+
 fn has_several_tasks(spec: &ServiceSpec) -> bool {
     let counts = [
         spec.mode.replicated.as_ref().and_then(|mode| mode.replicas),
@@ -179,6 +194,8 @@ mod tests {
 
     const SOCKET: &str = "volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro']";
     const REPLICAS: &str = "volumes: ['v:/v'], deploy: {replicas: 3}";
+    const ONE_PER_NODE: &str =
+        "volumes: ['v:/v'], deploy: {replicas: 1, placement: {max_replicas_per_node: 1}}";
 
     #[test]
     fn silence_means_one_node_and_what_the_file_says_wins() {
@@ -189,6 +206,7 @@ mod tests {
             ("volumes: ['v:/v'], deploy: {placement: {max_replicas_per_node: 1}}", "", "off off"),
             ("volumes: ['v:/v'], x-apart: [a]", "volumes: ['v:/v'], x-apart: [a]", "off data"),
             ("volumes: ['v:/v'], x-together: 'off'", "", "off off"),
+            (ONE_PER_NODE, ONE_PER_NODE, "data data"),
             (SOCKET, "deploy: {restart_policy: {condition: any}}", "stack stack"),
             (SOCKET, "depends_on: {a: {condition: service_completed_successfully}}", "stack stack"),
             ("network_mode: host", "", "stack stack"),

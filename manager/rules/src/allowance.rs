@@ -97,7 +97,9 @@ pub(crate) fn has_lent_keys(state: &State, entry: &Allowed, secret: &Secret) -> 
 
 /// Names a stack's secret from which its deployers may know the keys that the entry lends.
 fn known_keys_warning(state: &State, entry: &Allowed) -> Option<String> {
-    let mut of_stacks = state.secrets().filter(|secret| secret.stack().is_some());
+    let is_readable =
+        |it: &Secret| it.stack().is_some() && !crate::backup_keys::is_reserved(state, it);
+    let mut of_stacks = state.secrets().filter(|secret| is_readable(secret));
     let name = &of_stacks.find(|secret| has_lent_keys(state, entry, secret))?.spec.name;
     Some(format!(
         "secret `{name}` has the same keys, and deployers could read it until now: if any has had \
@@ -122,7 +124,8 @@ fn refuse_readable_keys(
         _ => return Ok(()),
     };
     let stored = state.secret_by_name(SecretKind::Secret, name);
-    let why = if let Some(stack) = stored.and_then(|stored| stored.stack()) {
+    let readable = stored.filter(|stored| !crate::backup_keys::is_reserved(state, stored));
+    let why = if let Some(stack) = readable.and_then(|stored| stored.stack()) {
         format!("it belongs to stack `{stack}`, whose deployers can read it")
     } else if let Some(user) = stored.and_then(|stored| state.secret_users(stored.id).next()) {
         format!("the tasks of service `{}` can read it", user.spec.name)

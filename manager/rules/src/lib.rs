@@ -34,6 +34,8 @@
 //! * [`allocator`] chooses subnets, addresses and published ports.
 //! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
 //! * `second_writer` refuses the step from one writer of a volume or a path to two.
+//! * [`data`] lists the data on a node, and [`database`] recognises database servers.
+//! * [`backup_keys`] says which secrets are out of the reach of deployers.
 //! * [`together`] says which services share a node, and which node that is.
 //! * [`host_paths`] says whether a stack can have the paths that it binds, and where their data is.
 //! * [`project_copies`] keeps track of what tasks write to project files.
@@ -84,9 +86,12 @@ pub mod allowance;
 mod allowance_users;
 pub mod arguments;
 mod awaited_ports;
+pub mod backup_keys;
 mod canary;
 pub mod clones;
 pub mod crashes;
+pub mod data;
+pub mod database;
 pub mod defaults;
 pub mod deployment;
 pub mod detours;

@@ -1,9 +1,8 @@
 //! What the death of a node would cost besides its tasks and its named volumes.
 
-use crate::host_paths::holders;
+use crate::data::{self, NodeData};
 use crate::lookups::Advice;
 use crate::problems::needs;
-use crate::volumes::anonymous;
 use shoal_model::control::ServicePlan;
 use shoal_model::{NodeId, Service};
 use shoal_store::State;
@@ -38,22 +37,12 @@ fn with_dependents<'a>(state: &'a State, mut lost: Vec<&'a Service>) -> Vec<&'a 
 
 /// Names the data on the node that is in no named volume, and so has no copy and no backup.
 pub fn other_data(state: &State, node_id: NodeId) -> Vec<String> {
-    let mut found = BTreeSet::new();
-    for (path, service) in holders::held(state, node_id) {
-        found.insert(format!("the server's path `{path}` of service `{service}`"));
-    }
-    for task in state.tasks_by_node(node_id).filter(|task| anonymous::is_holder(state, task)) {
-        let service = &task.service_name;
-        for volume in task.status.anonymous_volumes.iter().filter(|it| it.has_data && !task.of_job)
-        {
-            found.insert(format!(
-                "the anonymous volume at `{}` of service `{service}`",
-                volume.target
-            ));
+    let found = data::on_node(state, node_id).into_iter().filter_map(|data| match data {
+        NodeData::Volume(_) => None,
+        NodeData::HostPath { path, service } => {
+            Some(format!("the server's path `{path}` of service `{service}`"))
         }
-    }
-    for copy in state.project_copies().filter(|it| it.node_id == node_id && it.written.is_some()) {
-        found.insert(format!("what tasks have written to the project files at `{}`", copy.target));
-    }
-    found.into_iter().collect()
+        NodeData::Unmanaged(files) => Some(files.to_string()),
+    });
+    found.collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -14,9 +14,7 @@ use shoal_model::control::request::CreateOneOff;
 use shoal_model::lifecycle::{Lifecycle, TaskTerms};
 use shoal_model::one_off::{OneOff, OneOffSpec, VolumeAccess};
 use shoal_model::rpc::ErrorCode;
-use shoal_model::spec::{
-    Healthcheck, LogDriver, Mount, MountKind, OnPartition, RestartCondition, RestartPolicy,
-};
+use shoal_model::spec::{Healthcheck, LogDriver, OnPartition, RestartCondition, RestartPolicy};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
     ContainerSpec, NodeId, Resources, Service, ServiceMode, Task, TaskSpec, TaskState, Timestamp,
@@ -90,6 +88,7 @@ fn as_run(state: &State, stored: &Service, wanted: &OneOffSpec) -> Service {
         service.spec = stable;
         service.spec_version = canary.stable_version;
     }
+    let own = service.spec.task.clone();
     let container = &mut service.spec.task.container;
     // A job chooses its data anew for each run.
     for used in container.secrets.iter_mut().filter(|_| stored.spec.job.is_some()) {
@@ -99,10 +98,10 @@ fn as_run(state: &State, stored: &Service, wanted: &OneOffSpec) -> Service {
     match wanted.volumes {
         VolumeAccess::Exclusive | VolumeAccess::Shared => {}
         VolumeAccess::ReadOnly => {
-            let data = container.mounts.iter_mut().filter(|mount| holds_data(mount));
+            let data = container.mounts.iter_mut().filter(|mount| own.exposes_data(mount));
             data.for_each(|mount| mount.read_only = true);
         }
-        VolumeAccess::None => container.mounts.retain(|mount| !holds_data(mount)),
+        VolumeAccess::None => container.mounts.retain(|mount| !own.exposes_data(mount)),
     }
     service
 }
@@ -124,16 +123,6 @@ fn set_command(container: &mut ContainerSpec, wanted: &OneOffSpec) {
         container.env.retain(|old| old.split('=').next() != name);
         container.secrets.retain(|used| !used.is_variable || Some(used.target.as_str()) != name);
         container.env.push(entry.replace("{{", r#"{{"{{"}}"#));
-    }
-}
-
-/// Whether the mount is a named volume, or a path of the host that the service writes. Sockets hold
-/// no data.
-fn holds_data(mount: &Mount) -> bool {
-    match &mount.kind {
-        MountKind::Volume { name, .. } => !name.is_empty(),
-        MountKind::Bind { source, .. } => !mount.read_only && !source.ends_with(".sock"),
-        MountKind::Tmpfs { .. } => false,
     }
 }
 

@@ -89,6 +89,7 @@ pub fn creation(state: &State, request: &CreateSecret) -> Result<Vec<StoreAction
         newest,
         older: Vec::new(),
         stack: Default::default(),
+        is_backup_key: false,
     };
     let kind = secret.spec.kind;
     let name = &request.spec.name;

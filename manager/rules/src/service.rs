@@ -184,7 +184,8 @@ pub(crate) fn request_run(
     };
     if service.runs.is_busy(schedule.overlap) {
         return Err(Failure::precondition(format!(
-            "job `{name}` has a run that has not ended: wait for it, or use `--overlap replace`"
+            "job `{name}` has a run that has not ended: wait for it, or let new runs replace it \
+             with `shoal svc update --overlap replace {name}`"
         )));
     }
     service.runs.add(now, Some(request), schedule.overlap);
@@ -236,6 +237,7 @@ pub fn creation(
         history: History::default(),
         runs: Runs { handled_until, log: Vec::new() },
         stack: Default::default(),
+        may_share_volumes: false,
     };
     let mut actions = allocator::service::fill(state, &mut service)?;
     actions.push(StoreAction::Create(Object::Service(Box::new(service))));

@@ -13,6 +13,7 @@ use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::Backups;
 use shoal_model::volume::{BackupPolicy, Layout, Protection};
 use shoal_model::{Cluster, Timestamp, Volume};
+use shoal_rules::database::is_database;
 use shoal_rules::preview;
 use shoal_rules::volumes::changes::has_orphaned_command;
 use shoal_rules::volumes::terms;
@@ -80,10 +81,14 @@ pub(super) fn of_volume(
         late.map(|finding| finding.graded(Severity::Notice, is_starting)),
         subject.damaged(&backups.checks).or_else(|| subject.begun_anew(backups, argument)),
         subject.unchecked(&backups.checks, policy.check_every, inputs.now),
-        subject.too_small(backups, policy, argument),
+        subject.too_small(backups, policy, argument, || is_of_database(inputs, volume)),
         subject.split(inputs, volume, policy),
         subject.long_pause(volume, policy, argument),
     ]
+}
+
+fn is_of_database(inputs: &Inputs<'_>, volume: &Volume) -> bool {
+    inputs.state.volume_claimants(volume).iter().any(|(service, _)| is_database(&service.spec))
 }
 
 /// The notice about a volume that a service writes and nothing backs up. Of several with one name
@@ -119,7 +124,8 @@ pub(super) fn not_backed_up(
         ("nothing backs that up", "--to URL")
     };
     let reason = sentence!(
-        "service `{service}` writes volume `{volume}` on {place}, and {lack}",
+        "service `{service}` writes volume `{volume}` on {place}, and {lack}; for a cache, \
+         write `x-backup: off` under the volume",
         lack,
         service,
         volume,
@@ -131,7 +137,19 @@ pub(super) fn not_backed_up(
         argument = volume_argument(state, volume)
     );
     let finding = about.warning(Kind::NotBackedUp, &reason, &command);
-    Some(finding.graded(Severity::Notice, true).after(GRACE))
+    Some(finding.graded(Severity::Notice, !replaces_backed_up(inputs, volume)).after(GRACE))
+}
+
+/// Whether a service of the volume has left another one that has backups, so that its backups have
+/// in effect ended.
+fn replaces_backed_up(inputs: &Inputs<'_>, volume: &Volume) -> bool {
+    let is_user = |name: &String| volume.used_by.iter().any(|slot| slot.service == *name);
+    inputs.state.volumes().any(|other| {
+        other.policy.backup.is_some()
+            && other.meta.created_at < volume.meta.created_at
+            && other.used_by.iter().any(|slot| is_user(&slot.service))
+            && inputs.state.volume_claimants(other).is_empty()
+    })
 }
 
 /// Whether the volume has a recent backup, or a schedule that is at least monthly.
@@ -143,11 +161,13 @@ fn gets_backups(volume: &Volume, now: Timestamp) -> bool {
         || terms::pause(policy.schedule.as_ref(), now) < SCHEDULED_PAUSE_MAX
 }
 
-/// Tells the admins that a volume gets fewer backups than they may think.
+/// Tells the admins that a volume gets weaker backups than they may think.
 pub(super) fn reduced(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<Finding> {
     let at = volume.status.reduced_from.as_ref()?.ended_at?;
     let argument = &volume_argument(inputs.state, volume);
-    let how = if volume.policy.backup.is_some() { "made rarer" } else { "turned off" };
+    let ways = terms::reductions(volume, inputs.now);
+    let how =
+        Sentence::public(if ways.is_empty() { "weakened".into() } else { ways.join(" and ") });
     let is_new = volume.status.earlier_terms.is_empty();
     let model = if is_new { "for the stack's other volumes" } else { "they were" };
     let reason = sentence!(
@@ -290,9 +310,13 @@ impl Protected<'_> {
         backups: &Backups,
         policy: &BackupPolicy,
         argument: &Sentence,
+        is_of_database: impl Fn() -> bool,
     ) -> Option<Finding> {
         let size_bytes = backups.last_success.as_ref()?.made.size_bytes;
-        let trouble = backups.shrinkage.as_ref()?.describe(size_bytes, policy.size_bytes_min);
+        // A database always has files, so it writes them elsewhere.
+        let is_misplaced = size_bytes == 0 && policy.size_bytes_min.is_none() && is_of_database();
+        let shrinkage = backups.shrinkage.clone().or(is_misplaced.then(Default::default))?;
+        let trouble = shrinkage.describe(size_bytes, policy.size_bytes_min);
         let reason = sentence!(
             "the last backup of {what} {trouble}",
             what = self.what,

@@ -196,6 +196,9 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::TaskUnkillable, ..) => {
             "The task is stuck in the kernel, usually on a disk or a network file system that does not answer. A task with data or fencing gets no replacement until it has ended. Repair the storage, or reboot the machine."
         }
+        (Kind::ServiceOrphaned, ..) => {
+            "The service keeps its old version, and still uses resources. Deployments no longer update it."
+        }
         (Kind::RouteUnanswered, ..) => "Visitors get an error, or wait in vain.",
         (Kind::RoutePortsClosed, Critical, _) => {
             "Visitors can't reach your routes, even if the services are running."

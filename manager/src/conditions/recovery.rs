@@ -116,6 +116,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::PortTaken => now("no longer has a published port that another program uses"),
         Kind::ReplicaGroupColocated => now("no longer has a majority of its group on one node"),
         Kind::ReplicaGroupWaiting => now("no longer waits for a member of its replica group"),
+        Kind::ServiceOrphaned => now("is no longer an orphan of its stack"),
         Kind::TaskUnkillable => now("no longer has a task that can't be killed"),
         Kind::PathFailing => now("no longer has a path that is seen to fail"),
         Kind::RouteFailing => now("no longer fails many of its requests"),

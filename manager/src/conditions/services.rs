@@ -15,6 +15,7 @@ use shoal_model::task::ExitCause;
 use shoal_model::{Service, ServiceId, Task, TaskState};
 use shoal_rules::arguments::is_plain;
 use shoal_rules::crashes::Crashes;
+use shoal_rules::deployment::orphans;
 use shoal_rules::memory_kills;
 use shoal_rules::orchestrator::{Obstacle, obstacle};
 use shoal_rules::project_copies::report;
@@ -63,6 +64,7 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
         taken_port(inputs, &about, service),
         unkillable(inputs, &about, service),
         super::replica_groups::colocated(inputs, &about, service),
+        orphaned(inputs, &about, service),
         super::replica_groups::waiting(inputs, &about, service),
     ]);
     if spec.job.is_none() {
@@ -108,6 +110,18 @@ fn taken_port(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<F
     );
     let finding = about.warning(Kind::PortTaken, &reason, &Sentence::public("shoal net check"));
     Some(finding.graded(Severity::Critical, is_served_nowhere).after(GRACE))
+}
+
+/// The service may still be wanted, so this is a notice.
+fn orphaned(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let stack = orphans::stack_of(inputs.state, service)?;
+    let reason = sentence!(
+        "service `{about}` is no longer in the files of its stack; `shoal deploy --prune` removes it",
+        about
+    );
+    let name = Sentence::owned(&stack.name, Some(&stack.name));
+    let command = sentence!("shoal stack services {name}", name);
+    Some(about.warning(Kind::ServiceOrphaned, &reason, &command).graded(Severity::Notice, true))
 }
 
 fn unkillable(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {

@@ -157,6 +157,7 @@ impl Context {
             ControlRequest::AbortStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveStack(it) => it.handle(call).await?.into_frames(),
             ControlRequest::TearDownStack(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::FailDeployment(it) => it.handle(call).await?.into_frames(),
         };
         Ok(frames)
     }

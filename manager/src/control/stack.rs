@@ -6,24 +6,28 @@ use super::variables::setter;
 use crate::context::Context;
 use crate::loops::forecast::Forecast;
 use crate::{host_paths, project_copies};
+use futures_util::{FutureExt as _, future};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
-    AbortStack, DeployStack, GetProgress, GetStack, GetStackBasis, GetStackVersion,
+    AbortStack, DeployStack, FailDeployment, GetProgress, GetStack, GetStackBasis, GetStackVersion,
     ListLockedStacks, ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack,
     StageStack, TearDownStack,
 };
 use shoal_model::control::{
-    Deployed, LockedStack, PreviewView, ServiceProgress, StackSummary, StackView,
+    Deployed, LockedStack, PreviewView, ServiceProgress, SparedService, StackSummary, StackView,
 };
 use shoal_model::object::StoreObject as _;
 use shoal_model::release::Release;
-use shoal_model::stack::{self, Dialect, Item, Stack, StackBasis};
-use shoal_model::{DeploymentId, Service};
+use shoal_model::sqlite::FindSqlite;
+use shoal_model::stack::{self, Dialect, Item, Loss, Stack, StackBasis};
+use shoal_model::{DeploymentId, Service, ServiceSpec};
+use shoal_rules::database::is_database;
 use shoal_rules::deployment::new_volumes::{self, VolumePlan};
 use shoal_rules::deployment::order::Order;
 use shoal_rules::deployment::steps::Steps;
 use shoal_rules::deployment::{
-    binds, canary, dialect, feasibility, project_paths, restoration, sparing,
+    binds, canary, dialect, feasibility, lost_routes, project_paths, restoration, sparing, sqlite,
+    volume_sharing,
 };
 use shoal_rules::host_paths::admission::{self, PathPlan};
 use shoal_rules::judge::{canary_health, is_doubtful};
@@ -37,6 +41,7 @@ use shoal_rules::requests::stack::{
 };
 use shoal_rules::requests::stack_commit::{build_log, check_writers, next_stack, trial};
 use shoal_rules::variables::{keeping, taking};
+use shoal_rules::volumes::protection;
 use shoal_rules::{Effect, Failure, access, old_images, preview, progress, service};
 use shoal_store::State;
 use std::sync::Arc;
@@ -191,6 +196,7 @@ impl Handler for RollBackStack {
             return Ok(deployed);
         }
         let stack = find(call.state, &name)?;
+        let to = to.or_else(|| unfinished_rollback(&call, stack, &included));
         let target = to.map_or_else(|| last_good(stack), |number| numbered(stack, number))?;
         check_images(&call, target)?;
         let mut items = items_of(call.state, target.deployment_id);
@@ -204,7 +210,11 @@ impl Handler for RollBackStack {
         if to.is_none() && !warnings.is_empty() {
             restoration::check_effect(call.state, stack, target.number, &items)?;
         }
-        let spared = sparing::spared(call.state, &name, &items, &included)?;
+        let own = call.state.services_of_stack(&name).into_iter();
+        let with_files = own.filter(|it| it.spec.task.writes_data() && !is_database(&it.spec));
+        let answers = find_sqlite(call.context, sqlite::questions(call.state, with_files)).await;
+        let mut reasons = sparing::spared(call.state, &name, &items, &included, &answers)?;
+        let spared: Vec<_> = reasons.iter().map(|service| service.name.clone()).collect();
         warnings.extend(sparing::keep_configs(call.state, &mut items, &spared));
         let mut staged = 0;
         let (pieces, items) = stack::pieces(items);
@@ -234,12 +244,63 @@ impl Handler for RollBackStack {
             guessed_paths: Vec::new(),
             variables: variables.map(Box::new),
             spared,
+            accepted_losses: None,
+            volume_sharers: Vec::new(),
         };
         let state = call.context.fresh_view().await?;
         let mut deployed = request.handle(Call { state: &state, ..call }).await?;
         deployed.warnings.extend(warnings);
-        Ok(deployed)
+        reasons.retain(|it| deployed.spared.iter().any(|left| left.name == it.name));
+        Ok(Deployed { spared: reasons, ..deployed })
     }
+}
+
+/// The version to which the stack was just rolled back, if one of the `included` services is not
+/// there yet.
+fn unfinished_rollback(call: &Call<'_>, stack: &Stack, included: &[String]) -> Option<u64> {
+    let number = stack.current.restores?;
+    let steps = Steps {
+        name: &stack.name,
+        items: call.state.parts_of(stack.current.deployment_id).map(|part| &part.item).collect(),
+        is_rollback: true,
+        preview: stack.expiry.map(|_| stack.id),
+        is_confined: stack.deployment.is_confined,
+        volume_sharers: &[],
+        now: call.context.clock.now(),
+        ids: &*call.context.ids,
+    };
+    sparing::has_left_out(call.state, &steps, included).then_some(number)
+}
+
+async fn find_sqlite(context: &Context, questions: sqlite::Questions) -> sqlite::Answers {
+    let Some(nodes) = &context.nodes else { return sqlite::Answers::new() };
+    let mut asked = Vec::new();
+    for (id, directories) in questions {
+        let ask =
+            async move { Some((id, nodes.ask(Some(id), &FindSqlite(directories)).await.ok()?)) };
+        asked.push(ask.boxed());
+    }
+    future::join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// Decides which services may be updated start-first on their volumes. Returns the warnings about
+/// the others that ask for it.
+async fn choose_volume_sharers(
+    call: &Call<'_>,
+    request: &mut DeployStack,
+) -> Result<Vec<String>, Failure> {
+    let state = call.state;
+    let items = all_items(state, request)?;
+    let specs = items.iter().filter_map(|item| Some(&item.service()?.spec));
+    let specs: Vec<_> = specs.filter(|spec| volume_sharing::is_wanted(spec)).collect();
+    let stored = specs.iter().filter_map(|spec| state.service_by_name(&spec.name));
+    let own = stored.map(|service| &**service).filter(|it| it.stack() == Some(&request.name));
+    let answers = find_sqlite(call.context, sqlite::questions(state, own)).await;
+    let warn = |spec: &&ServiceSpec| volume_sharing::warning(state, spec, &answers, request.plan);
+    let warnings = specs.iter().filter_map(warn).collect();
+    let free = specs.iter().filter(|it| volume_sharing::obstacle(state, it, &answers).is_none());
+    request.volume_sharers = free.map(|spec| spec.name.clone()).collect();
+    Ok(warnings)
 }
 
 impl Handler for PromoteStack {
@@ -254,6 +315,13 @@ impl Handler for AbortStack {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self(name) = &self;
         let decide = |state: &State| Ok((abort(state, name, call.context.clock.now())?, ()));
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for FailDeployment {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok((shoal_rules::requests::stack::failure(state, &self)?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }
@@ -281,6 +349,7 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     taking::add_due_data(call.state, &mut request);
     let log = build_log(call.state, &admitted(call.context, call.state, &request)?, &request);
     request.items.extend(log);
+    let order_warnings = choose_volume_sharers(&call, &mut request).await?;
     let request = Arc::new(request);
     let context = call.context.clone();
     let state = context.gauge.measure(call.state).await;
@@ -302,7 +371,10 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     if volumes.halt.is_some() {
         return Ok(Deployed { halt: volumes.halt, ..Deployed::default() });
     }
-    deployed.warnings.append(&mut volumes.warnings);
+    if !deployed.losses.is_empty() && !request.plan {
+        return Ok(Deployed { losses: deployed.losses, ..Deployed::default() });
+    }
+    deployed.warnings.extend(order_warnings.into_iter().chain(volumes.warnings.drain(..)));
     deployed.restored_volumes.append(&mut volumes.notes);
     let items = all_items(call.state, &request)?;
     deployed.warnings.extend(Review::of(call.state, &request, &items, &copies).check()?);
@@ -363,14 +435,18 @@ fn try_version(
     let mut deployed = trial(&mut copy, &steps, stack)?;
     let released = copy.state.clone();
     context.check_footprint(state, &copy.state)?;
-    deployed.warnings.extend(sparing::warnings(&copy.state, &steps, request));
+    for (name, warning) in sparing::left_behind(&copy.state, &steps, request) {
+        deployed.spared.push(SparedService { name, reason: String::new() });
+        deployed.warnings.push(warning);
+    }
+    for service in steps.services().into_iter().filter(|_| request.plan) {
+        deployed.warnings.extend(protection::differences(state, &service.spec));
+    }
     if !is_compose {
         deployed.warnings.extend(binds::warnings(state, &steps.items));
     }
     let paths = PathPlan::new(state, &steps.items, &deployed.unchanged, answers.clone())?;
-    if !request.options.ignore_existing_data {
-        steps.mount_changes(state).check(&deployed.unchanged, answers)?;
-    }
+    deployed.losses = losses([state, &released], &steps, request, &deployed.unchanged, answers)?;
     copy.apply(paths.assumptions(state, steps.ids)).map_err(plan::refusal)?;
     let has_new_volumes = new_volumes::is_plan_needed(state, &steps, request);
     if request.plan {
@@ -383,6 +459,29 @@ fn try_version(
     }
     let volumes = has_new_volumes.then(|| VolumePlan::new(state, &copy.state, &steps, request));
     Ok((deployed, paths, volumes.transpose()?.unwrap_or_default(), released))
+}
+
+/// The destructive effects that the user has not accepted, of a deployment that turns the state
+/// `before` into `after`.
+///
+/// # Errors
+/// A service would lack its data, and the client can't ask.
+fn losses(
+    [before, after]: [&State; 2],
+    steps: &Steps<'_>,
+    request: &DeployStack,
+    unchanged: &[String],
+    answers: &PathAnswers,
+) -> Result<Vec<Loss>, Failure> {
+    let mounts = (!request.options.ignore_existing_data).then(|| steps.mount_changes(before));
+    let Some(accepted) = &request.accepted_losses else {
+        mounts.map_or(Ok(()), |mounts| mounts.check(unchanged, answers))?;
+        return Ok(Vec::new());
+    };
+    let mut all = lost_routes::of(steps.name, before, after);
+    all.extend(mounts.into_iter().flat_map(|mounts| mounts.losses(unchanged, answers)));
+    all.retain(|loss| !accepted.contains(&(loss.kind, loss.service.clone())));
+    Ok(all)
 }
 
 /// As [`steps`], if the user may deploy all that the version has in this state.
@@ -416,6 +515,7 @@ fn steps<'a>(
         is_rollback,
         preview,
         is_confined,
+        volume_sharers: &request.volume_sharers,
         now,
         ids: &*context.ids,
     })

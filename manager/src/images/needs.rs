@@ -42,6 +42,9 @@ pub(super) fn needs<'a>(
     let volumes = state.volumes_by_node(node).filter(|volume| {
         of_globals.contains(volume.name.as_str())
             || volume.status.operation.is_some()
+            // A volume that was adopted, moved or restored may be a project's data directory. It
+            // has the label that says so only once a task has mounted it on this node.
+            || volume.status.last_operation.is_some()
             || volume.bound_slots.iter().any(|slot| is_live(slot.service_id))
     });
     needs.volumes = volumes.map(|volume| volume.name.clone()).collect();

@@ -161,6 +161,11 @@ impl Reconciler for ConditionLoop {
         if let Some(Entity::Stack(stack)) = change.newest() {
             let decided = stack.deployment.members.iter().filter(|member| member.fate.is_some());
             self.dirty.extend(decided.filter_map(|member| member.id).map(Subject::Service));
+            // Which services are orphans changes when a deployment begins and ends.
+            if matches!(&change.before, Some(Entity::Stack(old)) if old.current != stack.current) {
+                let services = state.services_of_stack(&stack.name).into_iter();
+                self.dirty.extend(services.map(|service| Subject::Service(service.id)));
+            }
         }
         if matches!(change.newest(), Some(Entity::Service(service)) if !service.spec.routes.is_empty())
         {

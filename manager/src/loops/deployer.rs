@@ -21,9 +21,9 @@ use shoal_rules::access::Later;
 use shoal_rules::deployment::order::{Order, is_deferred, is_restart_due, live, note_restarts};
 use shoal_rules::deployment::reversal::{self, has_rolled_itself_back};
 use shoal_rules::deployment::steps::{Steps, is_in_the_way, may_take};
-use shoal_rules::deployment::{canary, new_volumes};
+use shoal_rules::deployment::{canary, new_volumes, taken_ports};
 use shoal_rules::requests::stack::EXPIRY;
-use shoal_rules::{Failure, IdSource, Moment, Pass, service};
+use shoal_rules::{Failure, IdSource, Moment, Pass, backup_keys, service};
 use shoal_store::bounds::COMMAND_BYTES_MAX;
 use shoal_store::consensus::ProposeError;
 use shoal_store::{Change, Entity, State};
@@ -82,6 +82,11 @@ impl Reconciler for Deployer {
 
     fn note(&mut self, change: &Change, _: &State) {
         self.needs_cleanup |= matches!(change.key, ObjectKey::Stack(_) | ObjectKey::StackPart(..));
+        // A secret becomes a key of backups with a volume's policy, or with the feature level.
+        self.needs_cleanup |= match (&change.before, &change.after) {
+            (Some(Entity::Volume(old)), Some(Entity::Volume(new))) => old.policy != new.policy,
+            (_, after) => matches!(after, Some(Entity::Cluster(_))),
+        };
         if let Some(Entity::Service(service)) = &change.after {
             self.has_seen_rollback |= has_rolled_itself_back(service);
         }
@@ -103,7 +108,12 @@ impl Reconciler for Deployer {
         self.has_seen_rollback = false;
         self.author = None;
         if std::mem::take(&mut self.needs_cleanup) {
-            pass.actions = cleanup(state, now);
+            pass.actions = backup_keys::marks(state);
+            pass.actions.truncate(1);
+            self.needs_cleanup = !pass.actions.is_empty();
+            if pass.actions.is_empty() {
+                pass.actions = cleanup(state, now);
+            }
         }
         pass
     }
@@ -146,7 +156,8 @@ fn advance(
     let is_rollback = stack.current.restores.is_some();
     let preview = stack.expiry.map(|_| stack.id);
     let is_confined = stack.deployment.is_confined;
-    let steps = Steps { name: &stack.name, items, is_rollback, preview, is_confined, now, ids };
+    let (name, volume_sharers) = (&stack.name, &stack.deployment.volume_sharers);
+    let steps = Steps { name, items, is_rollback, preview, is_confined, volume_sharers, now, ids };
     let (actions, touched) = Default::default();
     let mut entry =
         Entry { state: state.clone(), stack: stack.clone(), now, actions, touched, bytes: 0 };
@@ -355,7 +366,12 @@ impl Entry {
                         Some(Stage::Failed(clipped(why.clone())))
                     }
                     (None, Phase::Converged) if is_undecided && member.role == Role::Canary => None,
-                    (None, Phase::Converged) => Some(Stage::Converged),
+                    (None, Phase::Converged) => {
+                        let service = member.id.and_then(|id| live(state, id));
+                        let why =
+                            service.and_then(|it| taken_ports::failure(state, &self.stack, it));
+                        Some(why.map_or(Stage::Converged, |why| Stage::Failed(clipped(why))))
+                    }
                     (None, phase) => {
                         if *phase == Phase::Settling {
                             pass.wake_after(SETTLING_PERIOD);

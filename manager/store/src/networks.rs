@@ -67,12 +67,14 @@ pub(crate) fn check_endpoints(
 
 /// Whether a task gets the addresses that its slot has had on the same node, because databases
 /// remember the addresses of their peers. A task that writes a volume starts only after the other
-/// tasks of its slot on that node have ended, so it can get them while it waits for that.
+/// tasks of its slot on that node have ended, so it can get them while it waits for that. A service
+/// whose updates share its volumes is no database, and its tasks may overlap.
 pub fn inherits_addresses(state: &State, task: &Task) -> bool {
     state.feature_level() >= level::V0_4
         && task.slot != 0
         && task.one_off.is_none()
         && task.spec.written_volumes().next().is_some()
+        && !state.service(task.service_id).is_some_and(|it| it.shares_written_volumes())
         && (task.desired == TaskState::Ready || !state.tasks_beside(task).any(holds_node))
 }
 

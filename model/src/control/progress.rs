@@ -209,6 +209,23 @@ pub struct Deployed {
     /// One sentence for each new volume that is restored from a backup.
     #[serde(default, with = "Added::<10, 366>")]
     pub restored_volumes: Vec<String>,
+    /// The losses that the user has not accepted. If there are any, nothing was committed.
+    #[serde(default, with = "Added::<11, 164>")]
+    pub losses: Vec<crate::stack::Loss>,
+    /// The services of the stack that the version neither has nor prunes.
+    #[serde(default, with = "Added::<11, 165>")]
+    pub orphans: Vec<String>,
+    /// The services that a rollback would change or prune if they had no data.
+    #[serde(default, with = "Added::<11, 166>")]
+    pub spared: Vec<SparedService>,
+}
+
+/// A service with data that a rollback leaves as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SparedService {
+    pub name: String,
+    /// Why, as a clause, such as `it is a database`.
+    pub reason: String,
 }
 
 /// A stack that expires.

@@ -1,5 +1,6 @@
 //! The requests of the control API, each with the type of its response.
 
+mod levels;
 mod steering;
 
 use super::builds::{BuildPlan, WantedBuild};
@@ -34,7 +35,7 @@ use crate::volume::restore::{BackupList, Goal, Pick, RestoreAnswer};
 use crate::volume::{DataSource, Repository, VolumePolicy};
 use crate::{
     Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, Secret,
-    SecretId, ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId, level,
+    SecretId, ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 pub use steering::Steering;
@@ -349,6 +350,13 @@ requests! {
         /// `None` leaves the stored variables as they are.
         #[serde(default, with = "crate::codec::Setting::<10, 520>")]
         variables: Option<Box<crate::variables::TakenVariables>>,
+        /// The losses that the user accepts, by kind and service. `None`: the client can't ask, so
+        /// only the losses that 0.3.0 refuses are refused.
+        #[serde(default, with = "Added::<11, 162>")]
+        accepted_losses: Option<Vec<(crate::stack::LossKind, String)>>,
+        /// See [`crate::stack::Deployment::volume_sharers`]. The leader sets it.
+        #[serde(default, with = "Added::<11, 163>")]
+        volume_sharers: Vec<String>,
     } -> Deployed;
     RollBackStack {
         name: String,
@@ -755,25 +763,13 @@ requests! {
     /// As [`RemoveStack`], unless services of the stack depend on each other. The leader then first
     /// removes them in the reverse order, and the stack's unused networks, secrets and configs.
     TearDownStack(String) -> ();
-}
-
-impl ControlRequest {
-    /// The feature level that brought this kind of request. An older leader could not read it.
-    pub fn feature_level(&self) -> u32 {
-        if let Self::SetAcmeSettings(SetAcmeSettings(settings)) = self {
-            return settings.feature_level();
-        }
-        let last_of_v0_3 = Row::ReviewNewVolumes;
-        if self.row() > last_of_v0_3 {
-            return level::V0_4;
-        }
-        let last_of_v0_2 = Row::ListStacks;
-        if self.row() > last_of_v0_2 {
-            return level::V0_3;
-        }
-        let last_of_baseline = Row::RemoveSilence;
-        if self.row() > last_of_baseline { level::V0_2 } else { level::BASELINE }
-    }
+    /// Records that a deployment which has completed has broken a route. Rollbacks then skip it.
+    FailDeployment {
+        stack: String,
+        /// Nothing changes unless this is the stack's current deployment.
+        id: DeploymentId,
+        reason: String,
+    } -> ();
 }
 
 impl UpdateCluster {

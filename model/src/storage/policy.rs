@@ -201,8 +201,8 @@ pub struct BackupPolicy {
     /// The time between two checks of the repository. Zero: only on request.
     #[serde(default, with = "Setting::<9, 21>")]
     pub check_every: Option<Duration>,
-    /// A smaller backup is too small to be trusted. `None`: one that is empty, or far smaller than
-    /// the one before.
+    /// A smaller backup is too small to be trusted. `None`: one that is far smaller than the one
+    /// before, or empty after one that was not.
     #[serde(default, with = "Setting::<9, 22>")]
     pub size_bytes_min: Option<u64>,
 }

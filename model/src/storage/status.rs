@@ -95,10 +95,13 @@ pub struct VolumeStatus {
     /// are first.
     #[serde(default, with = "Added::<10, 340>")]
     pub earlier_terms: Vec<RetentionTerms>,
-    /// The terms that a deployer has replaced with rarer backups or none, until they are back or
+    /// The terms that a deployer has replaced with weaker backups or none, until they are back or
     /// an admin agrees.
     #[serde(default, with = "Added::<10, 744>")]
     pub reduced_from: Option<Box<RetentionTerms>>,
+    /// All settings that go with [`Self::reduced_from`]. `None` if only its terms are known.
+    #[serde(default, with = "Added::<11, 169>")]
+    pub reduced_policy: Option<Box<super::policy::BackupPolicy>>,
     /// For a volume with copies: the images of its tasks, which the standbys fetch in advance.
     #[serde(default, with = "Added::<10, 298>")]
     pub images: Vec<String>,
@@ -283,8 +286,10 @@ impl Backups {
         let before = self.shrinkage.clone().or(last).unwrap_or_default();
         let has_collapsed = before.good_size_bytes >= COLLAPSIBLE_BYTES_MIN
             && size_bytes < before.good_size_bytes / COLLAPSE_FACTOR;
+        // A volume that has never had data, as one for uploads at first, has lost nothing.
+        let was_emptied = size_bytes == 0 && before.good_size_bytes > 0;
         let is_too_small =
-            size_bytes_min.map_or(size_bytes == 0 || has_collapsed, |min| size_bytes < min);
+            size_bytes_min.map_or(was_emptied || has_collapsed, |min| size_bytes < min);
         is_too_small.then_some(before)
     }
 
@@ -564,7 +569,7 @@ mod tests {
 
     #[test]
     fn a_backup_is_too_small_until_it_has_grown_back_or_the_user_names_a_size() {
-        check(None, &[0, 0, 5, 0], &[Some(0), Some(0), None, Some(5)]);
+        check(None, &[0, 0, 5, 0], &[None, None, None, Some(5)]);
         check(None, &[80_000, 900, 900, 30_000], &[None, Some(80_000), Some(80_000), None]);
         check(None, &[900, 20], &[None, None]);
         check(Some(0), &[80_000, 0], &[None, None]);

@@ -1,5 +1,6 @@
 //! How the mounts of a spec relate to volumes.
 
+use crate::mount_content::MountContent;
 use crate::spec::MountKind;
 use crate::storage::policy::VolumePolicy;
 use crate::{Service, Task, TaskSpec};
@@ -36,14 +37,12 @@ impl TaskSpec {
     /// The paths of the host that it mounts for writing. Sockets are left out, because they hold no
     /// data.
     pub fn written_paths(&self) -> impl Iterator<Item = &str> {
-        let writable = self
-            .container
-            .mounts
-            .iter()
-            .filter(|mount| !mount.read_only && !self.binds_no_data(mount));
-        writable.filter_map(|mount| match &mount.kind {
-            MountKind::Bind { source, .. } if !source.ends_with(".sock") => Some(source.as_str()),
-            MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Tmpfs { .. } => None,
+        let of_data = MountContent::HostPath { is_socket: false, is_declared_empty: false };
+        let mounts = self.container.mounts.iter();
+        let written = mounts.filter(move |it| !it.read_only && self.content_of(it) == of_data);
+        written.filter_map(|mount| match &mount.kind {
+            MountKind::Bind { source, .. } => Some(source.as_str()),
+            MountKind::Volume { .. } | MountKind::Tmpfs { .. } => None,
         })
     }
 

@@ -62,6 +62,12 @@ impl Mount {
 }
 
 impl ServiceSpec {
+    /// Whether the spec says `x-one-writer: false` of the volume.
+    pub fn declares_many_writers(&self, volume: &str) -> bool {
+        let policy = self.volumes.get(volume);
+        policy.is_some_and(|policy| policy.off.contains(&super::Protection::OneWriter))
+    }
+
     /// [`Self::effective_on_partition`] on a node with these plugins, whose scope may make a volume
     /// shared.
     pub fn on_partition_with(&self, plugins: &[VolumePlugin]) -> OnPartition {

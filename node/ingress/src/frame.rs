@@ -37,6 +37,9 @@ pub(crate) const TAKE_REQUESTS: u8 = 16;
 /// Reply with the encoded `FailedRequest`s since the last such request. A proxy of 0.2.0 does not
 /// know it.
 pub(crate) const TAKE_FAILURES: u8 = 17;
+/// The body is an encoded `ProbeRoutes`. Reply with the encoded `Option<RouteResponses>`, which is
+/// `None` until the probes have ended. A proxy of 0.3.0 does not know it.
+pub(crate) const PROBE_ROUTES: u8 = 18;
 pub(crate) const DONE: u8 = 128;
 /// The body is a sentence.
 pub(crate) const FAILED: u8 = 129;

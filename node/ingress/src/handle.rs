@@ -1,17 +1,20 @@
 //! The daemon's side: starts a keeper while there are routes, and sends it each state.
 
 use crate::frame::{
-    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, LOG, OUTDATED, PORT_TAKEN, REPLY_BYTES_MAX,
-    ROOT, SOCKET, STATE, SURVEY, TAKE_FAILURES, TAKE_REQUESTS,
+    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, LOG, OUTDATED, PORT_TAKEN, PROBE_ROUTES,
+    REPLY_BYTES_MAX, ROOT, SOCKET, STATE, SURVEY, TAKE_FAILURES, TAKE_REQUESTS,
 };
 use crate::orphans::{self, Orphan};
 use crate::proxies::ANSWER_TIMEOUT;
 use crate::{log_file, ports};
 use futures_util::future::BoxFuture;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use shoal_backoff::Backoff;
 use shoal_model::failed_requests::FailedRequest;
 use shoal_model::ingress::{IngressState, ProxyCounters};
 use shoal_model::request_counts::{RequestCounts, RequestSubject};
+use shoal_model::route_probe::{ProbeRoutes, RouteResponses};
 use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_model::{ServiceId, TaskId, codec};
 use std::collections::BTreeSet;
@@ -78,6 +81,7 @@ pub struct ProxyHandle {
 enum Call {
     Apply(Arc<IngressState>, oneshot::Sender<Result<(), ProxyError>>),
     Survey(Survey, oneshot::Sender<Option<SurveyAnswer>>),
+    ProbeRoutes(ProbeRoutes, oneshot::Sender<Option<Option<RouteResponses>>>),
     Counters(oneshot::Sender<Option<ProxyCounters>>),
     Draining(oneshot::Sender<Option<BTreeSet<TaskId>>>),
     Wanted(oneshot::Sender<Option<Arc<IngressState>>>),
@@ -121,6 +125,19 @@ impl ProxyHandle {
     pub async fn stop(&self) {
         // A failure has been logged.
         drop(self.apply(Arc::default()).await);
+    }
+
+    /// The responses to the proxy's probes of some routes, if a proxy runs that knows the question.
+    /// The caller bounds the wait.
+    pub async fn probe_routes(&self, question: &ProbeRoutes) -> Option<RouteResponses> {
+        let mut polls = tokio::time::interval(Duration::from_millis(20));
+        loop {
+            polls.tick().await;
+            let poll = self.call(|reply| Call::ProbeRoutes(question.clone(), reply));
+            if let Some(responses) = poll.await.flatten()? {
+                return Some(responses);
+            }
+        }
     }
 
     /// The proxy's answer to the leader's survey, if one is running that knows surveys. Trust none
@@ -187,7 +204,8 @@ impl Link {
                         self.wanted = Some(state);
                         drop(reply.send(self.reconcile().await));
                     }
-                    Some(Call::Survey(survey, reply)) => drop(reply.send(self.survey(&survey).await)),
+                    Some(Call::Survey(survey, reply)) => drop(reply.send(self.put(SURVEY, &survey).await)),
+                    Some(Call::ProbeRoutes(it, reply)) => drop(reply.send(self.put(PROBE_ROUTES, &it).await)),
                     Some(Call::Counters(reply)) => drop(reply.send(self.counters().await)),
                     Some(Call::Draining(reply)) => drop(reply.send(self.draining().await)),
                     Some(Call::TakeRequests(reply)) => drop(reply.send(self.take_requests().await)),
@@ -254,9 +272,10 @@ impl Link {
         shoal_spawn::spawn_blocking(dismiss).await.map_err(|_| ProxyError::Stopping)
     }
 
-    async fn survey(&mut self, survey: &Survey) -> Option<SurveyAnswer> {
+    /// Puts a question to the proxy, if one runs.
+    async fn put<T: DeserializeOwned>(&mut self, kind: u8, question: &impl Serialize) -> Option<T> {
         self.connect().await.ok().filter(|is_running| *is_running)?;
-        let request = Frame { kind: SURVEY, body: codec::encode(survey).ok()? };
+        let request = Frame { kind, body: codec::encode(question).ok()? };
         let body = self.ask(&request).await.ok()?;
         codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(answer, _)| answer)
     }

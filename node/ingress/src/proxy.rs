@@ -3,8 +3,8 @@
 
 use crate::confine::{close_inherited, confine, set_apart};
 use crate::frame::{
-    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, STATE, STOP_TIMEOUT, SURVEY, TAKE_FAILURES,
-    TAKE_REQUESTS,
+    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, PROBE_ROUTES, STATE, STOP_TIMEOUT, SURVEY,
+    TAKE_FAILURES, TAKE_REQUESTS,
 };
 use nix::sys::resource::{Resource, getrlimit};
 use shoal_model::codec;
@@ -139,6 +139,11 @@ impl Control {
             SURVEY => {
                 let survey = codec::decode(&request.body).map_err(io::Error::other)?;
                 body = codec::encode(&self.proxy.survey(&survey)).map_err(io::Error::other)?;
+            }
+            PROBE_ROUTES => {
+                let question = codec::decode(&request.body).map_err(io::Error::other)?;
+                let responses = self.proxy.probe_routes(&question);
+                body = codec::encode(&responses).map_err(io::Error::other)?;
             }
             TAKE_REQUESTS => {
                 body = codec::encode(&self.proxy.take_requests()).map_err(io::Error::other)?

@@ -27,6 +27,7 @@
 //! * `request_id` names a request, and `course` notes what it meets. If it fails, `trace` makes a
 //!   record of that, which `failures` holds for the daemon.
 //! * `limits` has all bounds.
+//! * `route_probes` tries each route of a stack once, before and after a deployment.
 //! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends
 //!   the proxy's own. `visit` decides whether a request has failed for its route, and `delivery`
 //!   waits with that for the body of a page.
@@ -85,6 +86,7 @@ mod request;
 mod request_headers;
 mod request_id;
 pub mod request_line;
+mod route_probes;
 pub mod router;
 mod service;
 mod shared;
@@ -109,6 +111,7 @@ use shoal_model::TaskId;
 use shoal_model::failed_requests::FailedRequest;
 use shoal_model::ingress::{IngressState, ProxyCounters, ProxyHealth};
 use shoal_model::request_counts::{RequestCounts, RequestSubject};
+use shoal_model::route_probe::{ProbeRoutes, RouteResponses};
 use shoal_model::survey::{Survey, SurveyAnswer};
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -142,6 +145,7 @@ pub struct Proxy {
     /// calls of `apply` apart.
     removed: Arc<Mutex<Vec<Arc<task::Task>>>>,
     surveys: Arc<Mutex<survey::Surveys>>,
+    route_probes: Arc<Mutex<route_probes::RouteProbes>>,
     dead_machines: Arc<Mutex<dead_machines::Checks>>,
 }
 
@@ -168,6 +172,7 @@ impl Proxy {
             certificates: Arc::default(),
             removed: Arc::default(),
             surveys: Arc::default(),
+            route_probes: Arc::default(),
             dead_machines: Arc::default(),
         }
     }
@@ -228,6 +233,12 @@ impl Proxy {
     /// Outside of a runtime.
     pub fn survey(&self, survey: &Survey) -> SurveyAnswer {
         self.surveys.lock().answer(&self.shared.table(), survey)
+    }
+
+    /// Begins the probes of a new question, or returns their responses once all have ended. Call it
+    /// inside of the runtime.
+    pub fn probe_routes(&self, question: &ProbeRoutes) -> Option<RouteResponses> {
+        self.route_probes.lock().poll(&self.shared.table(), question)
     }
 
     /// Checks on the current runtime whether the tasks of routes answer, until [`Self::stop`].

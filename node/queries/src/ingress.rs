@@ -5,6 +5,7 @@ use shoal_model::ingress::{PROXY_PORTS, ProxyHealth};
 use shoal_model::ingress_check::{
     CONNECT_TIMEOUT, IngressCheck, PROXY_TIMEOUT, PortAccess, ProxyCheck,
 };
+use shoal_model::route_probe::{ProbeRoutes, RouteResponses};
 use shoal_overlay_net::local::firewall::Firewall;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,6 +16,9 @@ use tokio::time::timeout;
 pub trait OwnProxy: Send + Sync {
     /// `None` if no proxy runs.
     fn health(&self) -> BoxFuture<'_, Option<ProxyHealth>>;
+
+    /// `None` if no proxy runs, or it does not know the question.
+    fn probe_routes(&self, question: ProbeRoutes) -> BoxFuture<'_, Option<RouteResponses>>;
 
     /// Why the proxy does not serve as it should.
     fn problem(&self) -> Option<String>;

@@ -23,6 +23,7 @@ mod paths;
 mod prune;
 pub mod questions;
 mod responder;
+mod sqlite;
 mod storage;
 mod task_logs;
 mod usage;

@@ -25,7 +25,9 @@ use shoal_model::host_path::InspectPaths;
 use shoal_model::ingress_check::{CheckIngress, CheckProxy, ConnectToIngress};
 use shoal_model::project_files::FindWrittenCopies;
 use shoal_model::readings::ReadMemory;
+use shoal_model::route_probe::ProbeRoutes;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::sqlite::FindSqlite;
 use shoal_overlay_net::{FloatingHandle, NodeNetCheck};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_transport::query::{OwnNode, answer};
@@ -81,6 +83,8 @@ impl OwnNode for Responder {
             Method::InspectPaths => Box::pin(answer::<InspectPaths>(stream, async move |asked| {
                 Ok(paths::inspect(engine, asked).await)
             })),
+            Method::FindSqlite => self.serve_sqlite(stream),
+            Method::ProbeRoutes => self.serve_probes(stream),
             Method::WrittenCopies => {
                 Box::pin(answer::<FindWrittenCopies>(stream, async move |images| {
                     Ok(engine.written_copies(images).await)
@@ -147,6 +151,18 @@ impl Responder {
     fn serve_failures(&self, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
         Box::pin(answer::<ReadFailedRequests>(stream, async move |query| {
             self.failures.query(query).await.ok_or_else(stopping)
+        }))
+    }
+
+    fn serve_sqlite(&self, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
+        Box::pin(answer::<FindSqlite>(stream, async move |asked| {
+            Ok(crate::sqlite::find(&self.storage.engine, asked).await)
+        }))
+    }
+
+    fn serve_probes(&self, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
+        Box::pin(answer::<ProbeRoutes>(stream, async move |asked| {
+            Ok(self.proxy.probe_routes(asked).await)
         }))
     }
 

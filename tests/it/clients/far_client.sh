@@ -30,7 +30,7 @@ deployments() {
             has "${version#* }" cat said
             [ "$trips" -le 10 ]
         done
-        has "verify: Service shop${count}_s1 converged" cat said
+        has "Updated service shop${count}_s1 (" cat said
     done
 
     # What only the running tasks show comes in the same stream.

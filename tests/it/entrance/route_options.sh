@@ -25,6 +25,8 @@ services:
     command: [sh, /serve]
     configs: [serve]
     stop_signal: SIGKILL
+    # One route fails on purpose.
+    x-judge: off
     x-routes:
       - host: shop.test
         port: 80

@@ -83,14 +83,14 @@ services:
       - {host: app.test, path: /admin, port: 81, basic_auth: staff, allow: [10.0.0.0/8], headers: {X-A: b}}
 secrets: {staff: {file: ./users}}
 END
+# shellcheck disable=SC2120 # The flags are optional.
 deploy() { shoal stack deploy -c stack.yaml "$@" app; }
 has 'app.test:80,sticky=shoal_task' deploy --plan
 deploy
 options='sticky=shoal_task basic-auth=app_staff,allow=10.0.0.0/8,header=X-A:b'
 is "$options" row app.test '{{.Options}}'
 sed -i 's/old:/new:/' stack.yaml
-refused 'belongs to service `app_old`' deploy
-deploy --prune
+has 'Removing service app_old' deploy
 is 'app_new app_new' row app.test '{{.Service}}'
 sed -i 's/basic_auth: staff/basic_auth: ""/' stack.yaml
 refused 'stack.yaml:7' deploy

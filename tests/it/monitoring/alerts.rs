@@ -28,6 +28,7 @@ fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_story() {
         ConditionKind::ReplicaGroupColocated,
         ConditionKind::ReplicaGroupWaiting,
         ConditionKind::TaskUnkillable,
+        ConditionKind::ServiceOrphaned,
         // `release_table.sh` covers this condition.
         ConditionKind::PathFailing,
     ];

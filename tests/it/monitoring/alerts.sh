@@ -236,7 +236,7 @@ backups() {
     echo RESTIC_PASSWORD=word | shoal secret create backup -
     echo RESTIC_PASSWORD=another | shoal secret create cluster-backup -
     began not_backed_up data
-    shoal volume backup data --to "$PWD/repository"
+    shoal volume backup data --to "$PWD/repository" --min-size 1k
     ended not_backed_up data
     began backup_too_small data
     began backup_split data

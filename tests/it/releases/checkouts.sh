@@ -98,7 +98,7 @@ is "$(one_line "$tasks")" sorted shoal stack ps -q shop
 
 # What the job has built stays for the admin, but gets no more rights.
 echo two >index.html; commit 'Say two'
-has 'Building image' as ci shoal deploy
+has 'Built image' as ci shoal deploy
 in_project first
 git pull -q ../clone002 main
 has 'Nothing has changed' ann deploy

@@ -40,7 +40,7 @@ first=$(git rev-parse --short=7 HEAD)
 
 # The files are found from a folder below them, and the two equal images are one build.
 (cd docs; deploy)
-is 1 grep -c '^Building' "$said"
+is 1 grep -c '^Built' "$said"
 is 'http://shop.test' tail -n 1 "$said"
 is 'myshop 6' shoal stack ls --format '{{.Name}} {{.Services}}'
 is "1 $first main Open the shop" newest '{{.Version}} {{.Commit}} {{.Branch}} {{.Message}}'
@@ -51,7 +51,7 @@ lacks hunter2 shoal stack build-log myshop
 # Nothing has changed: the version stays, with the log of its first build.
 deploy
 has 'Nothing has changed' cat "$said"
-no_match Updating "$said"
+no_match Updated "$said"
 is 1 newest '{{.Version}}'
 has 'built one' shoal stack build-log myshop
 
@@ -118,7 +118,7 @@ printf 'FROM busybox\nCOPY password.txt /\n' >Dockerfile; echo word >password.tx
 echo 'secrets: {password: {file: ./password.txt}}
 services: {app: {build: ., env_file: app.env, secrets: [password], x-stopped-page: closed, deploy: {labels: {shoal.drain_timeout: 9s}}}}' >compose.yaml
 deploy --plan
-has "add the line \`password.txt\` to $(pwd -P)/.dockerignore" cat "$said"
+has "add the line \`password.txt\` to .dockerignore" cat "$said"
 has 'The build does not get `app.env`' cat "$said"
 has 'did you mean `shoal.drain-timeout`?' cat "$said"
 has 'write `stopped-page=CONFIG`' cat "$said"

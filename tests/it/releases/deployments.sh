@@ -28,7 +28,7 @@ END
 killed_client() {
     touch out/go1; deploy 1
     V=2 "$0" stack deploy --resolve-image never -c compose.yaml shop >said 2>&1 &
-    soon grep -q 'Updating service shop_migrate' said
+    soon has V=2 shoal svc inspect shop_migrate
     kill -9 $!
     shoal svc scale shop_web=2
     is '1 hidden-1 1 hidden-1' cat out/web

@@ -2,6 +2,7 @@
 
 mod deployments;
 mod faulty_nodes;
+mod outcomes;
 mod project_files;
 mod release_table;
 mod replacements;

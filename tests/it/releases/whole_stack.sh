@@ -57,7 +57,8 @@ going_back() {
     # The worker and the scheduled job follow `web`. The database does not, and the new guard stays.
     DB=2 GUARD=,allow=192.0.2.0/24 deploy_fails bad
     says 'rolled back, because shop_web has failed' 'new version: shop_db (it has data' 'shoal stack rollback shop'
-    says 'has data, and restarts while'
+    # Only a recognised database gets this warning.
+    lacks 'restarts while' cat said
     lacks 'keeps the password' cat said
     is 'V=1 V=1 V=1 V=2' versions
     soon is 403 get -o /dev/null -w '%{http_code}' http://127.0.0.1/
@@ -115,7 +116,7 @@ going_back() {
     PASSWORD=good deploy 1
     PASSWORD=mistyped deploy 1
     refused 'differs only in its secrets' shoal stack rollback shop
-    shoal stack rollback --restore-secrets shop
+    refused 'shop_db: it has data' shoal stack rollback --restore-secrets shop
     soon is good within shop_web cat /run/secrets/password
 }
 

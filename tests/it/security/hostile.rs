@@ -158,6 +158,8 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::Memory => vec![frames!(())],
         Method::TaskLoads => vec![frames!(vec![TaskId::from_bits(1)])],
         Method::MissingPaths => vec![frames!(vec!["/etc/shadow"])],
+        Method::FindSqlite => vec![frames!(vec![(1_u32, "/etc")])],
+        Method::ProbeRoutes => vec![frames!((1_u64, Vec::<u8>::new()))],
         Method::InspectPaths => vec![frames!((vec!["/etc/shadow"], false))],
         Method::WrittenCopies => vec![frames!(vec!["../../etc"])],
         Method::RequestHistory => {

@@ -38,7 +38,7 @@ eventually grep -q name=before "$LAB/events"
 
 # The machine falls silent in the middle of a build. No packet tells the desk of that.
 echo 'RUN ["/bin/sleep", "3"]' >>"$LAB/busybox/Dockerfile"
-shoal stack deploy -c "$LAB/compose.yaml" shop &>"$LAB/deploy" &
+shoal stack deploy --verbose -c "$LAB/compose.yaml" shop &>"$LAB/deploy" &
 deploy=$!
 eventually grep -q 'Building image' "$LAB/deploy"
 filter 'policy drop'

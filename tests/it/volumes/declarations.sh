@@ -62,10 +62,10 @@ services:
 configs: {tuning: {content: "for-$version"}}
 volumes: {v$version: }
 END
-        deploy -c upgrade.yaml bank
+        deploy --ignore-existing-data -c upgrade.yaml bank
         within bank_db touch /data/rows-$version
     done
-    has 'shoal stack rollback --to 1 --include bank_db bank' shoal stack rollback bank
+    refused 'shoal stack rollback --to 1 --include bank_db bank' shoal stack rollback bank
     has V=1 within bank_web env
     refused 'serve older data' shoal svc rollback bank_db
     refused 'serve older data' shoal svc rollback --plan bank_db

@@ -109,7 +109,8 @@ readme() {
     lacks WARNING shoal deploy --plan --ignore-existing-data -c shop/compose.yaml
     # No bucket can be reached from here, so a folder takes its place.
     echo "volumes: {data: {x-backup: {to: $PWD/readme-repository}}}" >folder.yaml
-    shoal deploy -c shop/compose.yaml -c folder.yaml
+    # This file has no migration, so the shop lacks its tables until one is run by hand.
+    refused 'responds with status 500' shoal deploy -c shop/compose.yaml -c folder.yaml
     lacks for-the-database shoal svc inspect shop_web shop_db
     is /app/.env.example shoal svc exec shop_web find /app -name '.env*'
     # The backup that the cluster makes by itself is of a database that works.
@@ -168,7 +169,7 @@ password() {
     sql store_db 'alter role postgres password null'
     refused 'password authentication failed' log_in postgres first
     shoal svc run-now store_report
-    has 'Updating service store_web' shoal stack rollback store
+    has 'Updated service store_web' shoal stack rollback store
     soon shoal volume backup store_data
 
     # No order was refused or lost, and the database has not restarted.

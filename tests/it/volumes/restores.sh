@@ -288,7 +288,7 @@ STACK
 
     # A rollback and Docker's client look too, here for a volume that was removed.
     sed -i 's|, "wal:/wal"||; /^  wal:/d' shop.yaml
-    deploy
+    deploy --ignore-existing-data
     soon shoal volume rm --cluster shop_wal
     local way_out='first run `shoal volume restore shop_wal'
     refused "$way_out" shoal stack rollback --include db shop

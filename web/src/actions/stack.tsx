@@ -94,7 +94,7 @@ export function rollBackStack(name: string, To: number, hasFailed = false): Acti
     object: `${name} to version ${To}`,
     needs: toChange(name),
     danger: hasFailed,
-    text: `${warning}The services get the images and settings of that version again. Services with data stay as they are, and migrations are not undone.`,
+    text: `${warning}The services get the images and settings of that version again. Databases and other services with data stay as they are, apart from web applications that the project builds. Migrations are not undone.`,
     fields: {
       ...PRUNE,
       secrets: {

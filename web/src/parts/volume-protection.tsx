@@ -149,7 +149,7 @@ export function CopiesCard({ volume }: { volume: Volume }) {
         <Empty
           icon="nodes"
           title="No other node has a copy"
-          text={`If ${volume.Node} dies, the tasks wait until it is back or you have restored a backup.`}
+          text={`If ${volume.Node} dies, the tasks wait until it is back${volume.LastBackup ? " or you have restored a backup" : ""}.`}
         />
       )}
     </Card>

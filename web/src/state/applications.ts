@@ -70,11 +70,13 @@ export function volumeFinder(volumes: V1["Volume"][]) {
   const bindings = volumes.flatMap((volume) => volume.BoundSlots.map((it) => ({ ...it, volume })));
   const byService = groupBy(bindings, (it) => it.ServiceID);
   return ({ ID, Spec }: Service) => {
-    const bound = byService.get(ID)?.map((it) => it.volume) ?? [];
+    const sources = (Spec.TaskTemplate.ContainerSpec.Mounts ?? []).map((it) => it.Source ?? "");
+    // A slot stays bound to a volume that its service no longer mounts.
+    const isMounted = ({ Name }: V1["Volume"]) =>
+      sources.some((it) => (it.includes("{{") ? Name.startsWith(it.split("{{")[0]!) : it === Name));
+    const bound = (byService.get(ID)?.map((it) => it.volume) ?? []).filter(isMounted);
     const names = new Set(bound.map((it) => it.Name));
-    const others = (Spec.TaskTemplate.ContainerSpec.Mounts ?? [])
-      .map((it) => it.Source ?? "")
-      .filter((name) => !names.has(name));
+    const others = sources.filter((name) => !names.has(name));
     return [...bound, ...others.flatMap((name) => byName.get(name) ?? [])];
   };
 }

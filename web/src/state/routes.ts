@@ -29,7 +29,7 @@ export interface Counts {
 
 /** The requests of several routes or versions together. */
 export interface Traffic extends Counts {
-  /** The 95th percentile of the slowest of them. Percentiles can't be added up. */
+  /** The 95th percentile of all their requests. */
   p95Ms?: number;
   /** The last two minutes, or the last two steps if those are longer. */
   recent: Counts;
@@ -39,9 +39,11 @@ export interface Traffic extends Counts {
 
 const total = (values: number[]) => values.reduce((sum, it) => sum + it, 0);
 
-function slowest(values: (number | null | undefined)[]) {
-  const known = values.filter((it) => it != null);
-  return known.length ? Math.max(...known) : null;
+/** The time that 95% of the requests did not exceed. It is null without requests. */
+function p95Of(buckets: V1["DurationBucket"][]) {
+  let left = 0.95 * total(buckets.map((it) => it.Requests));
+  const filled = buckets.filter((it) => it.Requests).toSorted((a, b) => a.MaxMs - b.MaxMs);
+  return filled.find((it) => (left -= it.Requests) <= 0)?.MaxMs ?? null;
 }
 
 /** Adds up the series that `keep` chooses, such as `(it) => it.Service === name`. */
@@ -55,14 +57,20 @@ export function sumTraffic(
     Times.map((_, step) => total(series.map((it) => it[measure]?.[step] ?? 0)));
   const [requests, failed, unanswered] = [added("Requests"), added("Errors"), added("Unanswered")];
   const errors = failed.map((count, step) => count + unanswered[step]!);
-  const p95Ms = Times.map((_, step) => slowest(series.map((it) => it.P95Ms[step])));
+  // A step has no histogram, so all requests of a series count with its percentile.
+  const p95Ms = Times.map((_, step) =>
+    p95Of(series.map((it) => ({ MaxMs: it.P95Ms[step] ?? 0, Requests: it.Requests[step] ?? 0 }))),
+  );
+  const durations = series.flatMap(({ Durations, Total }) =>
+    Durations?.length ? Durations : [{ MaxMs: Total.P95Ms, Requests: Total.Requests }],
+  );
   // The last step has only just begun.
   const recentSteps = Math.max(2, Math.ceil(RECENT_SECONDS / StepSeconds));
   const lately = (steps: number[]) => total(steps.slice(-recentSteps));
   return {
     requests: total(requests),
     errors: total(errors),
-    p95Ms: slowest(series.map((it) => (it.Total.Requests ? it.Total.P95Ms : null))) ?? undefined,
+    p95Ms: p95Of(durations) ?? undefined,
     recent: { requests: lately(requests), errors: lately(errors) },
     steps: { requests, errors, p95Ms },
   };

@@ -35,6 +35,8 @@ pub(crate) mod secret;
 pub(crate) mod service;
 pub(crate) mod settings;
 pub(crate) mod stack;
+#[cfg(test)]
+mod suggestions;
 pub(crate) mod system;
 pub(crate) mod ui;
 pub(crate) mod usage;

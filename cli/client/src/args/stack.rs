@@ -184,7 +184,8 @@ pub(crate) struct RollbackArgs {
     /// Give secrets and variables the values of that version back (default: they keep today's)
     #[arg(long)]
     pub(crate) restore_secrets: bool,
-    /// Also take this service back although it has data (default: those stay as they are)
+    /// Also take this service back although it has data (default: ask, unless it is a web
+    /// application that the project builds)
     #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
     pub(crate) include: Vec<String>,
     #[command(flatten)]
@@ -223,6 +224,9 @@ pub(crate) struct FileFlags {
     /// Read variables from this file instead of the .env beside the first Compose file
     #[arg(long, value_name = "FILE")]
     pub(crate) env_file: Vec<PathBuf>,
+    /// Set for a target with an `env_file`: the files that services get in place of `.env`.
+    #[arg(skip)]
+    pub(crate) target_env_files: Vec<PathBuf>,
     /// Enable a profile, or all profiles with * (default: $COMPOSE_PROFILES)
     #[arg(long)]
     pub(crate) profile: Vec<String>,
@@ -304,7 +308,7 @@ pub(crate) struct DeployArgs {
 // What a deployment and a rollback have in common.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WaitFlags {
-    /// Remove the services, secrets and configs that the stack no longer has
+    /// Remove the services, routes, secrets and configs that the stack no longer has
     #[arg(long)]
     pub(crate) prune: bool,
     /// Go on although a service would start without data that exists: in Shoal, in Docker or in
@@ -314,7 +318,7 @@ pub(crate) struct WaitFlags {
     /// Show what would change, and whether it fits; change nothing
     #[arg(long)]
     pub(crate) plan: bool,
-    /// Show the values of the stack's variables in place of their names
+    /// Show the values of the stack's variables in place of their names, and old values in a plan
     #[arg(long)]
     pub(crate) show_values: bool,
     /// Exit without waiting for the services; the cluster finishes the deployment

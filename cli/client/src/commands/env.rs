@@ -68,12 +68,15 @@ pub(super) async fn mask(client: &Client, stack: &str) -> Mask {
     Mask::new(stack, &stored(client, stack).await.unwrap_or_default(), &[])
 }
 
-/// Hides the values of the stack that a service belongs to in all further output.
-pub(super) async fn hide_values_of_service(client: &Client, service: &str) {
+/// Hides the values of the stack that a service belongs to in all further output. Returns whether
+/// it belongs to one.
+pub(super) async fn hide_values_of_service(client: &Client, service: &str) -> bool {
     let service = client.get(&["services", service]).json::<Service>().await;
-    if let Some(stack) = service.ok().and_then(|mut it| it.spec.labels.remove(LABEL_STACK)) {
-        masking::install(Some(mask(client, &stack).await));
-    }
+    let Some(stack) = service.ok().and_then(|mut it| it.spec.labels.remove(LABEL_STACK)) else {
+        return false;
+    };
+    masking::install(Some(mask(client, &stack).await));
+    true
 }
 
 fn assignment(text: &str) -> Result<(String, String)> {

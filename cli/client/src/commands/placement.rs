@@ -25,7 +25,11 @@ pub(super) async fn rebalance(client: &Client, args: RebalanceArgs) -> Result<()
     let request = RebalanceRequest { services: args.services };
     if args.plan {
         let planned = client.v1(&PLAN_REBALANCE, &[]).body(&request).send().await?;
-        return if planned.services.is_empty() { print(LEVEL) } else { plan::report(&planned) };
+        return if planned.services.is_empty() {
+            print(LEVEL)
+        } else {
+            plan::report(planned, false)
+        };
     }
     let before = chosen(client, &request.services).await?;
     client.v1(&REBALANCE, &[]).body(&request).send().await?;
@@ -125,7 +129,7 @@ pub(super) async fn plan_drain(
     if planned.services.is_empty() {
         print("No task runs there.\n")?;
     }
-    plan::report(&planned)
+    plan::report(planned, false)
 }
 
 pub(super) async fn what_if(client: &Client, node: &str, json: bool) -> Result<()> {

@@ -118,7 +118,12 @@ fn confirmed(kinds: &[Unused], filters: &[String]) -> Result<bool> {
 
 /// Asks whether to go on after a warning.
 pub(crate) fn confirm() -> Result<bool> {
-    eprint!("Are you sure you want to continue? [y/N] ");
+    agrees("Are you sure you want to continue?")
+}
+
+/// Asks a question whose default answer is no.
+pub(crate) fn agrees(question: &str) -> Result<bool> {
+    eprint!("{question} [y/N] ");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).map_err(CliError::io("read from standard input"))?;
     Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))

@@ -20,6 +20,8 @@ const FIRST_QUESTION_AFTER: Duration = Duration::from_secs(2);
 /// How long a service of a stack may wait without a word while none of its tasks has trouble, as
 /// for its monitor window.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// The states through which every healthy task passes, as an explanation names them.
+const ORDINARY_STATES: [&str; 4] = ["preparing", "waiting", "starting", "running"];
 /// A task that is still starting after this long has its log shown, which often has the cause.
 const SLOW_START: Duration = Duration::from_secs(15);
 /// Time between two questions for the reasons. A reason is shown once two answers in a row have it.
@@ -117,7 +119,9 @@ impl Reasons {
         let task = explanation.tasks.iter().find(|task| task.state == "starting")?;
         self.starting.take_if(|(id, _)| *id != task.task_id);
         let since = self.starting.get_or_insert_with(|| (task.task_id.clone(), now)).1;
-        let is_due = !self.has_shown_slow_start && now.duration_since(since) >= SLOW_START;
+        let is_due = !self.has_shown_slow_start
+            && now >= self.patient_until
+            && now.duration_since(since) >= SLOW_START;
         self.has_shown_slow_start |= is_due;
         is_due.then(|| task.clone())
     }
@@ -136,7 +140,8 @@ impl Reasons {
     /// The lines of an explanation that have lasted since the last one, and were not printed yet.
     fn changes(&mut self, Explanation { summary, mut tasks }: Explanation) -> String {
         tasks.retain(|task| !task.recovered);
-        if tasks.is_empty() && Instant::now() < self.patient_until {
+        let is_ordinary = |task: &TaskExplanation| ORDINARY_STATES.contains(&task.state.as_str());
+        if tasks.iter().all(is_ordinary) && Instant::now() < self.patient_until {
             self.seen.clear();
             return String::new();
         }
@@ -177,7 +182,7 @@ pub(super) async fn describe_failure(client: &Client, task: &TaskFailure) -> Str
         tokio::time::timeout(LOG_WAIT_MAX, read_log(client, &task.task_id, task.tty, &mut log))
             .await,
     );
-    with_log(&format!("failed: {}", task.error), &String::from_utf8_lossy(&log))
+    with_log(&format!("failed: {}", masking::foreign(&task.error)), &String::from_utf8_lossy(&log))
 }
 
 async fn describe_slow_start(client: &Client, task: &TaskExplanation) -> String {

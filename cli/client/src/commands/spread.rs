@@ -68,12 +68,19 @@ pub(super) struct CopyWait {
     began: Instant,
     /// When a transfer was last seen.
     active: Instant,
-    is_announced: bool,
+    /// A transfer that lasts this long is mentioned. `None`: it was, or never is.
+    announce_after: Option<Duration>,
 }
 
 impl CopyWait {
     pub(super) fn new(quiet: bool) -> Self {
-        Self { began: Instant::now(), active: Instant::now(), is_announced: quiet }
+        let announce_after = (!quiet).then_some(Duration::ZERO);
+        Self { began: Instant::now(), active: Instant::now(), announce_after }
+    }
+
+    /// Like [`Self::new`], for a deployment, which mentions only a long transfer.
+    pub(super) fn patient(quiet: bool) -> Self {
+        Self { announce_after: (!quiet).then_some(COPY_IDLE_MAX), ..Self::new(quiet) }
     }
 
     /// Whether the wait ends with this answer. If it ends without a copy, this calls `make_room`
@@ -94,7 +101,7 @@ impl CopyWait {
             SecondCopy::Missing { image, holder, progress } => {
                 if progress == CopyProgress::Transferring {
                     self.active = Instant::now();
-                    if !std::mem::replace(&mut self.is_announced, true) {
+                    if self.announce_after.take_if(|it| self.began.elapsed() >= *it).is_some() {
                         eprintln!("waiting for a second copy of image `{image}`");
                     }
                 }

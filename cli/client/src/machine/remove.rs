@@ -35,8 +35,19 @@ pub(super) async fn remove(flags: &GlobalFlags, args: &RemoveArgs) -> Result<()>
             nodes.push(node);
         }
     }
+    let ends_cluster = nodes.len() > 1 && nodes.len() == cluster.nodes().await?.len();
+    if ends_cluster && !args.force {
+        return Err(CliError::refused(
+            "these are all nodes: removing them deletes the cluster's services and secrets. Use \
+             --force to do that",
+        ));
+    }
+    if ends_cluster {
+        // The cluster must answer until the last machine goes.
+        nodes.sort_by_key(|node| (node.id == cluster.node_id, is_reachable_manager(node)));
+    }
     for (done, node) in nodes.iter().enumerate() {
-        if let Err(error) = remove_one(&mut cluster, &node.id, args).await {
+        if let Err(error) = remove_machine(&mut cluster, &node.id, args, ends_cluster).await {
             let rest: Vec<_> = nodes.iter().skip(done).map(name).collect();
             let error = failure(&name(node), &error);
             return Err(CliError::Refused(format!("{error}\nNot removed: {}", rest.join(" "))));
@@ -47,6 +58,16 @@ pub(super) async fn remove(flags: &GlobalFlags, args: &RemoveArgs) -> Result<()>
 }
 
 pub(super) async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Result<()> {
+    remove_machine(cluster, id, args, false).await
+}
+
+/// `ends_cluster`: the other nodes are removed next, so nothing is moved to them.
+async fn remove_machine(
+    cluster: &mut Cluster,
+    id: &str,
+    args: &RemoveArgs,
+    ends_cluster: bool,
+) -> Result<()> {
     let node = cluster.node(id).await?;
     let mut others = cluster.nodes().await?;
     others.retain(|other| other.id != id);
@@ -80,11 +101,16 @@ pub(super) async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArg
         move_context(cluster, &others).await?;
     }
     demote(cluster, &node).await?;
-    if !machine.facts.is_daemon_running && node.status.state != NodeState::Down {
-        machine.say("its daemon does not run, so this waits until the node counts as down");
+    if ends_cluster {
+        // A later run recognises a machine that has left by its drain.
+        cluster.change(id, |spec| spec.availability = Some(Availability::Drain)).await?;
+    } else {
+        if !machine.facts.is_daemon_running && node.status.state != NodeState::Down {
+            machine.say("its daemon does not run, so this waits until the node counts as down");
+        }
+        drain(cluster, id).await?;
+        cluster.leave_entrance(&node).await?;
     }
-    drain(cluster, id).await?;
-    cluster.leave_entrance(&node).await?;
     // Only a valid id becomes part of a command.
     let node_id: NodeId = id.parse().map_err(protocol)?;
     let note = format!("echo {node_id} >{LEAVING_FILE} && sync {LEAVING_FILE}");

@@ -67,7 +67,8 @@ fn a_local_file_that_differs_is_named_and_the_environment_is_not() {
     let (_, cluster) = first_deployment(&[]);
     let old = [(".env", "PW=pw0"), ("web.env", "GONE=1")];
     let (_, taken) = deploy(FILE, &old, &[], &cluster).unwrap();
-    let expected = r#"{".env": {"PW"}, "web.env": {"GONE", "MODE"}}"#;
+    // A line that only the local file has is no difference.
+    let expected = r#"{".env": {"PW"}, "web.env": {"MODE"}}"#;
     assert_eq!(format!("{:?}", taken.differences), expected);
     let (_, taken) = deploy(FILE, &LAPTOP, &[("PW", "pw2")], &cluster).unwrap();
     assert!(taken.differences.is_empty() && taken.request.values.is_empty(), "{taken:?}");
@@ -130,6 +131,7 @@ fn the_usual_env_file_stays_private_when_another_takes_its_place() {
         dir: "/app".into(),
         files: &["compose.yaml".into()],
         env_files: &[".env.staging".into()],
+        target_env_files: &[],
         profiles: &[],
         variables: BTreeMap::new(),
         interpolate: true,
@@ -175,6 +177,7 @@ fn deploy(
         dir: "/app".into(),
         files: &["compose.yaml".into()],
         env_files: &[],
+        target_env_files: &[],
         profiles: &[],
         variables: environment.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect(),
         interpolate: true,

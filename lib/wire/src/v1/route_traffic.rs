@@ -58,6 +58,10 @@ pub struct TrafficSeries {
     /// logins.
     pub version: Option<u64>,
     pub total: TrafficTotal,
+    /// The requests of the whole time span by their durations, from the shortest. Unlike
+    /// percentiles, these can be added up over several series.
+    #[serde(default)]
+    pub durations: Vec<DurationBucket>,
     pub requests: Vec<u64>,
     /// Answers with a status of 5xx.
     pub errors: Vec<u64>,
@@ -66,6 +70,15 @@ pub struct TrafficSeries {
     pub unanswered: Vec<u64>,
     /// As in `Total`. It is null for a step without requests.
     pub p95_ms: Vec<Option<u64>>,
+}
+
+/// One bucket of a histogram. Empty buckets are left out.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct DurationBucket {
+    /// The end of the bucket, or the longest time of a request if that is less.
+    pub max_ms: u64,
+    pub requests: u64,
 }
 
 /// The requests of the whole time span. A request's time ends with the head of its answer, or when

@@ -43,6 +43,12 @@ pub const ABORT: Endpoint = Endpoint::new(
     "/stacks/{name}/abort",
     "Aborts the canary or the unfinished deployment of a stack. The leader then takes its services back.",
 );
+pub const FAIL: Endpoint<(), (), DeploymentFailure> = Endpoint::new(
+    Method::Post,
+    "/stacks/{name}/fail",
+    "Marks the completed deployment of a stack as failed, because it has broken a route. Nothing is rolled back, but later \
+     rollbacks skip that version. This needs feature level 11.",
+);
 pub const STACKS: Endpoint<Vec<StackSummary>> = Endpoint::new(
     Method::Get,
     "/stacks",
@@ -58,6 +64,12 @@ pub const BASIS: Endpoint<StackBasis> = Endpoint::new(
     Method::Get,
     "/stacks/{name}/basis",
     "Returns what a client has to know before it converts the files of a stack. The stack need not exist.",
+);
+pub const PROBE_ROUTES: Endpoint<Vec<RouteProbe>> = Endpoint::new(
+    Method::Get,
+    "/stacks/{name}/probes",
+    "Sends a `GET` for the path of each route of a stack to one of its tasks, and returns the responses. Routes without a ready \
+     task, and those of services with `x-judge: off`, are left out. The first 50 routes are probed.",
 );
 pub const PREVIEWS: Endpoint<Vec<Preview>> = Endpoint::new(
     Method::Get,
@@ -135,6 +147,10 @@ words! {
         Nothing = "nothing",
     }
 
+    /// `last_route`: a running service would have no route left. `data`: a service would start
+    /// without data that it has written.
+    pub enum LossKind { LastRoute = "last_route", Data = "data" }
+
     /// What a deployment does to a network, a secret or a config.
     pub enum ChangeAction { Create = "create", NewVersion = "new_version", NewLabels = "new_labels" }
 }
@@ -172,6 +188,44 @@ objects! {
         restore: Option<Vec<String>>,
         /// Without it, the stored variables stay as they are.
         variables: Option<TakenVariables>,
+        /// The losses that the user accepts. If this is given, even as an empty list, a version
+        /// with another loss is not committed, and the answer has `Losses`.
+        accepted_losses: Option<Vec<Loss>>,
+    }
+
+    /// The outcome of a check that has followed a deployment.
+    pub struct DeploymentFailure {
+        /// Nothing changes unless this is the stack's newest deployment.
+        #[serde(rename = "DeploymentID")]
+        deployment_id: String,
+        /// The first 1,000 characters are kept.
+        reason: String,
+    }
+
+    /// A destructive effect of a deployment.
+    pub struct Loss {
+        kind: LossKind,
+        service: String,
+        /// What is lost, and how to keep it. A request may leave it empty.
+        text: String,
+    }
+
+    /// A service with data that a rollback leaves as it is.
+    pub struct SparedService {
+        name: String,
+        /// Why, as a clause, such as `it is a database`.
+        reason: String,
+    }
+
+    /// The response of a task to a probe of a route.
+    pub struct RouteProbe {
+        /// `HOST[/PATH]`.
+        route: String,
+        service: String,
+        /// The port of the tasks.
+        port: u16,
+        /// The HTTP status. Null if there was no response within 10 s.
+        status: Option<u16>,
     }
 
     /// What the next version of a stack builds on.
@@ -225,7 +279,8 @@ objects! {
     omitempty {
         /// Secrets get the data of that version back. Otherwise they keep today's.
         restore_secrets: bool,
-        /// The services with data that go back too. All others with data stay as they are.
+        /// The services with data that go back too. Without `To`, naming one that the last rollback
+        /// has left out returns to the same version again.
         include: Vec<String>,
     }
 
@@ -282,6 +337,11 @@ objects! {
         /// has.
         registry_auth: Option<String>,
     }
+    omitempty {
+        /// The project builds the image. A rollback then takes the service for an application, and
+        /// not for a database.
+        built: bool,
+    }
 
     /// An entry of `depends_on`.
     pub struct Dependency {
@@ -317,6 +377,12 @@ objects! {
         together: Vec<String>,
         /// One sentence for each new volume that gets a backup.
         restored_volumes: Vec<String>,
+        /// The losses that `AcceptedLosses` lacks. If there are any, nothing was committed.
+        losses: Vec<Loss>,
+        /// The services of the stack that the version neither has nor prunes.
+        orphans: Vec<String>,
+        /// The services that a rollback would change or prune if `Include` named them.
+        spared: Vec<SparedService>,
     }
 
     /// A stack with its newest version.
@@ -368,7 +434,7 @@ objects! {
         services: Vec<ServiceStatus>,
         /// What was pruned so far, such as `service shop_old`.
         pruned: Vec<String>,
-        /// Why a network, secret or config could not be written.
+        /// Why a network, secret or config could not be written, or which route was broken.
         error: Option<String>,
     }
     omitempty {

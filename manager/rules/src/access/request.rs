@@ -87,6 +87,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         Is::MayBuild(request) => stacks::open(sight, &request.0),
         Is::RemoveStack(request) => stacks::open(sight, &request.0),
         Is::TearDownStack(request) => stacks::open(sight, &request.0),
+        Is::FailDeployment(request) => stacks::open(sight, &request.stack),
 
         Is::RemoveVolume(request) => volumes::remove(sight, request.id),
         Is::CancelVolumeOperation(request) => volumes::open(sight, request.0).map(drop),

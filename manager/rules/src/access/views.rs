@@ -118,6 +118,7 @@ impl Censor<'_> {
         self.texts(&mut deployed.warnings);
         self.texts(&mut deployed.together);
         self.texts(&mut deployed.restored_volumes);
+        deployed.losses.iter_mut().for_each(|loss| self.text(&mut loss.text));
         if let Some(Halt::Choice(lines)) = &mut deployed.halt {
             self.texts(lines);
         }

@@ -4,6 +4,7 @@
 use super::steps::is_one_off;
 use super::{new_volumes, standing};
 use crate::crashes::Crashes;
+use crate::database::is_database;
 use crate::{Moment, group_waits, implied_job, progress, slow_start};
 use shoal_model::control::{MemberView, Phase, ServiceProgress};
 use shoal_model::spec::FailureAction;
@@ -243,7 +244,7 @@ pub fn note_restarts(
         .extend(followers.map(|service| (service.id, service.spec.task.force_update)));
 }
 
-/// Warns of each service with data that is restarted while services which may roll back don't wait
+/// Warns of each database that is restarted while services which may roll back don't wait
 /// for it. A program that needs its database to start would crash meanwhile, and take a good
 /// deployment back.
 ///
@@ -260,7 +261,7 @@ pub(crate) fn race_warnings(
     });
     let (with_data, others): (Vec<_>, Vec<_>) = with_new_tasks
         .filter(|service| service.spec.job.is_none())
-        .partition(|service| service.spec.task.writes_data());
+        .partition(|service| is_database(&service.spec));
     let warnings = with_data.iter().filter_map(|database| {
         let name = database.spec.name.as_str();
         let waiting = dependents(services, name);
@@ -269,7 +270,7 @@ pub(crate) fn race_warnings(
                 && !waiting.contains(other.spec.name.as_str())
         })?;
         Some(format!(
-            "`{name}` has data, and restarts while `{}` is updated. If that can't start without it, the deployment is \
+            "the database `{name}` restarts while `{}` is updated. If that can't start without it, the deployment is \
              rolled back: `depends_on` with `condition: service_healthy` makes it wait",
             racing.spec.name
         ))

@@ -1,5 +1,6 @@
 //! The warning for a deployment that gives a database a new password.
 
+use crate::database::is_database;
 use shoal_model::ServiceSpec;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::StackService;
@@ -13,10 +14,13 @@ use std::collections::BTreeMap;
 ///
 /// The deployment turns the state `before` into `after`.
 pub fn warnings(services: &[&StackService], before: &State, after: &State) -> Vec<String> {
-    let warning = |name: &str| {
+    let warning = |service: &StackService| {
+        let name = &service.spec.name;
         let old = &before.service_by_name(name)?.spec;
         let new = &after.service_by_name(name)?.spec;
-        if new.job.is_some() || !old.task.writes_data() {
+        // An application that the project builds is a client of the database.
+        let is_client = service.is_built && !is_database(new);
+        if new.job.is_some() || !old.task.writes_data() || is_client {
             return None;
         }
         let secret = new.task.container.secrets.iter().find(|used| {
@@ -31,7 +35,7 @@ pub fn warnings(services: &[&StackService], before: &State, after: &State) -> Ve
              was created: if this is that password, change it in the database too, or its clients are locked out"
         ))
     };
-    services.iter().filter_map(|service| warning(&service.spec.name)).collect()
+    services.iter().filter_map(|service| warning(service)).collect()
 }
 
 /// A changed variable that is named as the official database images name their passwords.

@@ -2,16 +2,23 @@
 //!
 //! An old version may not read what a newer one has written, or may have another volume with
 //! yesterday's rows. A spared service counts as converged from the start, so no step touches it.
+//! A web application with uploads is not spared, because its site would stay broken.
 
+use super::sqlite::{self, Answers};
 use super::steps::{Steps, is_one_off};
 use crate::Failure;
+use crate::database::is_database;
+use shoal_model::control::SparedService;
 use shoal_model::control::request::DeployStack;
 use shoal_model::secret::SecretKind;
-use shoal_model::stack::{Content, Item, SecretData};
+use shoal_model::spec::MountKind;
+use shoal_model::stack::{Content, Item, SecretData, StackService};
+use shoal_model::stack_images::REGISTRY;
 use shoal_model::{Service, ServiceSpec};
 use shoal_store::State;
+use std::collections::BTreeSet;
 
-/// The names of the services that stay as they are when the stack returns to `items`. `included`
+/// The services that stay as they are when the stack returns to `items`. `included`
 /// are those that the user has named, with or without the name of the stack.
 ///
 /// # Errors
@@ -22,11 +29,12 @@ pub fn spared(
     stack: &str,
     items: &[Item],
     included: &[String],
-) -> Result<Vec<String>, Failure> {
+    answers: &Answers,
+) -> Result<Vec<SparedService>, Failure> {
     let wanted: Vec<_> = items.iter().filter_map(|item| Some(&item.service()?.spec)).collect();
     let live = state.services_of_stack(stack).into_iter().filter(|it| !it.pending_delete);
     let present: Vec<_> = live.map(|service| &service.spec).collect();
-    let means = |given: &str, name: &str| given == name || format!("{stack}_{given}") == name;
+    let means = |given: &str, name: &str| means(stack, given, name);
     let is_known = |given: &str| wanted.iter().chain(&present).any(|it| means(given, &it.name));
     if let Some(given) = included.iter().find(|given| !is_known(given)) {
         let given = given.escape_debug();
@@ -52,7 +60,92 @@ pub fn spared(
     let spared = present
         .iter()
         .filter(|spec| stays(spec) || wanted.iter().any(|old| old.name == spec.name && stays(old)));
-    Ok(spared.map(|spec| spec.name.clone()).collect())
+    let spared = spared.filter_map(|spec| {
+        let old = items.iter().filter_map(Item::service).find(|old| old.spec.name == spec.name);
+        let reason = reason(state, stack, state.service_by_name(&spec.name)?, old, answers)?;
+        Some(SparedService { name: spec.name.clone(), reason })
+    });
+    Ok(spared.collect())
+}
+
+fn means(stack: &str, given: &str, name: &str) -> bool {
+    given == name || format!("{stack}_{given}") == name
+}
+
+/// Why a service with data does not return to `old`, as a clause. `None`: it is a web application,
+/// and does.
+fn reason(
+    state: &State,
+    stack: &str,
+    stored: &Service,
+    old: Option<&StackService>,
+    answers: &Answers,
+) -> Option<String> {
+    let spec = &stored.spec;
+    let Some(old) = old else { return Some("it has data".to_owned()) };
+    let has_one_writer = |name: &str| {
+        [spec, &old.spec].iter().any(|it| it.volumes.get(name).is_some_and(|it| it.one_writer))
+            || state.volumes().any(|volume| volume.name == name && volume.policy.one_writer)
+    };
+    let has_route = state.routes_of(stored.id).next().is_some() || !old.spec.routes.is_empty();
+    let clauses = [
+        (is_database(spec) || is_database(&old.spec), "it is a database"),
+        (
+            spec.task.named_volumes().any(has_one_writer),
+            "it has a volume with `x-one-writer: true`",
+        ),
+        (data_mounts(spec) != data_mounts(&old.spec), "that version has other mounts"),
+        (!is_built(state, stack, old), "it has data, and the project does not build its image"),
+        (!has_route, "it has data and no route"),
+    ];
+    let fixed = clauses.into_iter().find_map(|(holds, clause)| holds.then(|| clause.to_owned()));
+    fixed.or_else(|| sqlite::suspicion(state, stored, answers))
+}
+
+/// The source, the target and the subpath of each volume and bind.
+fn data_mounts(spec: &ServiceSpec) -> BTreeSet<(&str, &str, &str)> {
+    let mounts = spec.task.container.mounts.iter().filter_map(|mount| {
+        let source = match &mount.kind {
+            MountKind::Volume { name, .. } => name,
+            MountKind::Bind { source, .. } => source,
+            MountKind::Tmpfs { .. } => return None,
+        };
+        Some((source.as_str(), mount.target.as_str(), mount.options.subpath.as_str()))
+    });
+    mounts.collect()
+}
+
+/// A version from before feature level 11 does not record that. Its image then tells, if it has the
+/// name that a build gets by default.
+fn is_built(state: &State, stack: &str, old: &StackService) -> bool {
+    let name = &old.spec.name;
+    let current = state.stack_by_name(stack).map(|stack| stack.current.deployment_id);
+    let mut parts = current.into_iter().flat_map(|id| state.parts_of(id));
+    let key = name.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(name);
+    let repository = old.spec.task.container.image.split([':', '@']).next().unwrap_or_default();
+    old.is_built
+        || parts.any(|it| it.item.service().is_some_and(|it| it.is_built && it.spec.name == *name))
+        || repository == format!("{stack}-{key}")
+        || repository.starts_with(REGISTRY)
+}
+
+/// Whether the rollback that `steps` carried out has left out one of the `included` services. A
+/// rollback that names it then completes that one, and does not go further back.
+pub fn has_left_out(state: &State, steps: &Steps<'_>, included: &[String]) -> bool {
+    let services = steps.services();
+    let named = state.services_of_stack(steps.name).into_iter().filter(|stored| {
+        !stored.pending_delete && included.iter().any(|it| means(steps.name, it, &stored.spec.name))
+    });
+    named.into_iter().any(|stored| {
+        let wanted = services.iter().find(|wanted| wanted.spec.name == stored.spec.name);
+        wanted.is_none_or(|wanted| would_change(state, steps, wanted, stored))
+    })
+}
+
+/// A rollback keeps the settings of volumes, so they are no difference.
+fn would_change(state: &State, steps: &Steps<'_>, wanted: &StackService, stored: &Service) -> bool {
+    let volumes = stored.spec.volumes.clone();
+    ServiceSpec { volumes, ..steps.next_spec(state, wanted) } != stored.spec
 }
 
 /// Keeps today's data in the configs that only spared services use, which would otherwise get the
@@ -76,22 +169,27 @@ pub fn keep_configs(state: &State, items: &mut [Item], spared: &[String]) -> Vec
     items.iter_mut().filter_map(keep).collect()
 }
 
-/// Names each spared service that the rollback would otherwise have changed or pruned. `state` is
-/// the store after the version's trial.
-pub fn warnings(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Vec<String> {
+/// The spared services that the rollback would otherwise have changed or pruned, each with a
+/// warning. `state` is the store after the version's trial.
+pub fn left_behind(
+    state: &State,
+    steps: &Steps<'_>,
+    request: &DeployStack,
+) -> Vec<(String, String)> {
     let services = steps.services();
     let warning = |stored: &Service| {
         let (stack, name, number) = (steps.name, &stored.spec.name, request.restores?);
         let prune = match services.iter().find(|wanted| wanted.spec.name == *name) {
-            Some(wanted) if steps.next_spec(state, wanted) != stored.spec => "",
+            Some(wanted) if would_change(state, steps, wanted, stored) => "",
             None if request.options.prune => " --prune",
             Some(_) | None => return None,
         };
-        Some(format!(
+        let text = format!(
             "service `{name}` stays as it is, because it has data, which version {number} may not \
              have or understand. To take it back too, run \
              `shoal stack rollback --to {number}{prune} --include {name} {stack}`"
-        ))
+        );
+        Some((name.clone(), text))
     };
     request.spared.iter().filter_map(|name| warning(state.service_by_name(name)?)).collect()
 }

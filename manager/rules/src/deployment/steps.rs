@@ -7,7 +7,7 @@ use crate::{
     Failure, IdSource, access, defaults, detours, implied_job, network, preview, progress,
     rollback, secret, service, validate,
 };
-use shoal_model::command::StoreAction;
+use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::Phase;
 use shoal_model::control::request::CreateSecret;
 use shoal_model::netstate::STACK_LABEL;
@@ -35,6 +35,8 @@ pub struct Steps<'a> {
     pub preview: Option<StackId>,
     /// See [`shoal_model::stack::Deployment::is_confined`].
     pub is_confined: bool,
+    /// See [`shoal_model::stack::Deployment::volume_sharers`].
+    pub volume_sharers: &'a [String],
     pub now: Timestamp,
     pub ids: &'a dyn IdSource,
 }
@@ -224,9 +226,16 @@ impl<'a> Steps<'a> {
         if let Some(id) = self.preview {
             preview::check_spec(state, self.name, id, &spec).map_err(named)?;
         }
+        let may_share_volumes = self.volume_sharers.contains(name);
         let Some(stored) = state.service_by_name(name) else {
             let id = ServiceId::from_bits(self.ids.bits());
-            return service::creation(state, id, &spec, self.now).map_err(named);
+            let mut actions = service::creation(state, id, &spec, self.now).map_err(named)?;
+            for action in &mut actions {
+                if let StoreAction::Create(Object::Service(service)) = action {
+                    service.may_share_volumes = may_share_volumes;
+                }
+            }
+            return Ok(actions);
         };
         self.check_owner(name, &stored.spec.labels, stored.stack())?;
         if stored.canary().is_some() {
@@ -244,11 +253,11 @@ impl<'a> Steps<'a> {
         // Even the same spec gives a service of 0.1.0 today's defaults. That replaces no task.
         let defaults =
             if self.is_rollback { stored.defaults } else { defaults::of_deployment(state, &spec) };
+        let is_same = (defaults, may_share_volumes) == (stored.defaults, stored.may_share_volumes);
+        let mut stored = Service { defaults, may_share_volumes, ..Service::clone(stored) };
         if spec == stored.spec && is_well {
-            let write = || service::written(Service { defaults, ..Service::clone(stored) });
-            return Ok(Vec::from_iter((defaults != stored.defaults).then(write)));
+            return Ok(Vec::from_iter((!is_same).then(|| service::written(stored))));
         }
-        let mut stored = Service { defaults, ..Service::clone(stored) };
         // The end of an earlier rollback must not look like the failure of this version.
         if let Some(status) = &mut stored.update_status
             && status.state == UpdateState::RollbackStarted
@@ -281,6 +290,7 @@ impl<'a> Steps<'a> {
         let is_forced = old.schedule.is_none() && (restart || (old.job.is_some() && has_failed()));
         spec.task.force_update = old.task.force_update.saturating_add(is_forced.into());
         let mut spec = service::pinned(state, &spec, Some(old));
+        keep_merged_command(&mut spec, old);
         // A rollback writes old data as a new revision. A service that still has that data needs no
         // new tasks.
         let is_stale = |used: &SecretRef| {
@@ -364,6 +374,18 @@ impl<'a> Steps<'a> {
              a network, secret or config can also be `external`",
             self.name
         )))
+    }
+}
+
+/// Clients of 0.3.0 made the arguments the entrypoint, where the file has `entrypoint: []`. That
+/// runs the same program, so it stays until the tasks are replaced for another reason.
+fn keep_merged_command(spec: &mut ServiceSpec, old: &ServiceSpec) {
+    if spec.task.container.command == [""] {
+        let mut task = spec.task.clone();
+        task.container.command = std::mem::take(&mut task.container.args);
+        if task == old.task {
+            spec.task = task;
+        }
     }
 }
 

@@ -98,6 +98,7 @@ fn with_users(service: Service, bytes: usize) -> State {
         newest: Revision { number: 1, data: Redacted(vec![b'x'; bytes]) },
         older: Vec::new(),
         stack: service.stack.clone(),
+        is_backup_key: false,
     };
     State::unchecked(vec![Entity::Secret(Arc::new(secret)), Entity::Service(Arc::new(service))])
 }

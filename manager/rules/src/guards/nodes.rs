@@ -1,8 +1,8 @@
 //! What the drain or the removal of a node means for the data on it, and for its visitors.
 
+use crate::data::{self, NodeData};
 use crate::entrance::sole_way_in;
 use crate::group_waits;
-use crate::host_paths::holders;
 use crate::lookups::{Advice, Fate, Lookups, advise_without};
 use shoal_model::control::{GroupWait, Review};
 use shoal_model::{NodeId, NodeState, Timestamp, Volume};
@@ -12,33 +12,50 @@ use shoal_store::State;
 /// not count: it ends with a drain, and has no other node to go to.
 pub fn held_volumes(state: &State, id: NodeId) -> impl Iterator<Item = &Volume> {
     let volumes = state.volumes_by_node(id).map(|volume| &**volume);
-    volumes.filter(|volume| {
-        volume.bound_slots.iter().any(|key| key.slot > 0) && !users(state, volume).is_empty()
-    })
+    volumes.filter(|volume| binds_replicas(state, volume))
+}
+
+fn binds_replicas(state: &State, volume: &Volume) -> bool {
+    volume.bound_slots.iter().any(|key| key.slot > 0) && !users(state, volume).is_empty()
 }
 
 pub(super) fn drain(state: &State, id: NodeId, now: Timestamp) -> Review {
     let node = state.node_name(id);
     let mut lines = String::new();
     let mut warnings = Vec::new();
-    for volume in held_volumes(state, id) {
-        let described = describe(state, volume);
-        lines += &format!("  {described}\n");
-        warnings.push(format!(
-            "the {described} is on {node}: its tasks stop until the node is activated, or until \
-             `shoal volume move {}` has moved it",
-            volume.name
-        ));
-    }
-    for (path, service) in holders::held(state, id) {
-        lines += &format!(
-            "  path `{path}` of service `{service}`, which only you can move: see `shoal node \
-             assign-path --help`\n"
-        );
-        warnings.push(format!(
-            "service `{service}` has its data in `{path}` on {node}: its tasks stop until the node \
-             is activated"
-        ));
+    for data in data::on_node(state, id) {
+        match data {
+            NodeData::Volume(volume) if !binds_replicas(state, volume) => {}
+            NodeData::Volume(volume) => {
+                let described = describe(state, volume);
+                lines += &format!("  {described}\n");
+                warnings.push(format!(
+                    "the {described} is on {node}: its tasks stop until the node is activated, or \
+                     until `shoal volume move {}` has moved it",
+                    volume.name
+                ));
+            }
+            NodeData::HostPath { path, service } => {
+                lines += &format!(
+                    "  path `{path}` of service `{service}`, which only you can move: see `shoal \
+                     node assign-path --help`\n"
+                );
+                warnings.push(format!(
+                    "service `{service}` has its data in `{path}` on {node}: its tasks stop until \
+                     the node is activated"
+                ));
+            }
+            NodeData::Unmanaged(files) => {
+                let advice = files.advice();
+                // Many images have a `VOLUME` for a cache, so only a database refuses a drain.
+                if files.is_database() {
+                    lines += &format!("  {files}, which would start empty elsewhere: {advice}\n");
+                }
+                warnings.push(format!(
+                    "{files} stays on {node}, and tasks on other nodes start without it: {advice}"
+                ));
+            }
+        }
     }
     // The drain of a node that is down stops nothing.
     let is_down = state.node(id).is_none_or(|node| node.status.state == NodeState::Down);
@@ -68,22 +85,25 @@ pub(super) fn removal_warnings(state: &State, lookups: &Lookups, id: NodeId) -> 
         });
         [format!("the join tokens were rotated: {}", former.advice())].into_iter().chain(root)
     });
-    let volumes = held_volumes(state, id).map(|volume| {
-        format!(
-            "the {} was on that node: its tasks wait for `shoal volume failover`, `restore` or `reset`",
-            describe(state, volume)
-        )
+    let data = data::on_node(state, id).into_iter().filter_map(|data| match data {
+        NodeData::Volume(volume) => binds_replicas(state, volume).then(|| {
+            format!(
+                "the {} was on that node: its tasks wait for `shoal volume failover`, `restore` or `reset`",
+                describe(state, volume)
+            )
+        }),
+        NodeData::HostPath { path, service } => Some(format!(
+            "service `{service}` had its data in `{path}` on that node: its tasks wait until you \
+             put the data on another node and run `shoal node assign-path NODE {path}`"
+        )),
+        NodeData::Unmanaged(files) => {
+            Some(format!("{files} was on that node: tasks on other nodes start without it"))
+        }
     });
     let visitors = sole_way_in(state, id)
         .map(|reason| format!("visitors do not reach the sites any more, because {reason}"));
-    let paths = holders::held(state, id).into_iter().map(|(path, service)| {
-        format!(
-            "service `{service}` had its data in `{path}` on that node: its tasks wait until you \
-             put the data on another node and run `shoal node assign-path NODE {path}`"
-        )
-    });
     let records = advise_without(state, lookups, id).into_iter().map(|advice| advice.text());
-    tokens.chain(volumes).chain(paths).chain(visitors).chain(records).collect()
+    tokens.chain(data).chain(visitors).chain(records).collect()
 }
 
 /// Refuses to remove the last working node that a name leads to.
@@ -114,24 +134,31 @@ pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<
             "visitors would not reach the sites any more, because {reason}: mend that, or use --force"
         ));
     }
-    if let Some((path, service)) = holders::held(state, id).first() {
-        return Some(format!(
-            "service `{service}` keeps its data on it, in `{path}`: copy that to another node and \
-             run `shoal node assign-path NODE {path}`, or use --force"
-        ));
+    let (mut volumes, mut lines) = (Vec::new(), Vec::new());
+    for data in data::on_node(state, id) {
+        match data {
+            // No slot is bound to the volume of a global or a removed service, but a purge deletes
+            // its data too.
+            NodeData::Volume(volume) if !purge && volume.bound_slots.is_empty() => {}
+            NodeData::Volume(volume) => volumes.push(format!("`{}`", volume.name)),
+            NodeData::HostPath { path, service } => lines.push(format!(
+                "service `{service}` keeps its data on it, in `{path}`: copy that to another node \
+                 and run `shoal node assign-path NODE {path}`, or use --force"
+            )),
+            NodeData::Unmanaged(files) => {
+                lines.push(format!("{files} would be lost: {}, or use --force", files.advice()));
+            }
+        }
     }
-    // No slot is bound to the volume of a global or a removed service, but a purge deletes its data
-    // too.
-    let held = state.volumes_by_node(id).filter(|volume| purge || !volume.bound_slots.is_empty());
-    let names: Vec<_> = held.map(|volume| format!("`{}`", volume.name)).collect();
-    (!names.is_empty()).then(|| {
+    lines.extend((!volumes.is_empty()).then(|| {
         format!(
             "services keep their data on it, in the volumes {}: move each with `shoal volume move \
              NAME@{}`, or use --force",
-            names.join(", "),
+            volumes.join(", "),
             state.node_name(id)
         )
-    })
+    }));
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 /// Refuses to lose a standby copy or earlier data of `volume` that is on the node `id`, and may be

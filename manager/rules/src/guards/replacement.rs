@@ -2,7 +2,7 @@
 //! the user's word.
 
 use super::nodes::spare_data;
-use crate::host_paths::holders;
+use crate::data::{self, NodeData};
 use crate::lookups::{Lookups, advise_without};
 use crate::replica_group;
 use crate::volumes::changes::backup_as_of;
@@ -23,10 +23,24 @@ const SYSTEM_PATHS: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
 /// What it takes to replace the node.
 pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Replacement {
     let is_lost = state.ready_node(node.id).is_none();
-    let held = state
-        .volumes_by_node(node.id)
-        .filter(|volume| volume.materialized && !volume.is_shared() && !volume.status.awaits_data);
-    let mut volumes: Vec<_> = held.map(|volume| describe(state, volume, is_lost, now)).collect();
+    let (mut volumes, mut left_behind) = (Vec::new(), Vec::new());
+    for data in data::on_node(state, node.id) {
+        match data {
+            NodeData::Volume(it) if !it.materialized || it.is_shared() || it.status.awaits_data => {
+            }
+            NodeData::Volume(volume) => volumes.push(describe(state, volume, is_lost, now)),
+            NodeData::HostPath { path, service } => left_behind.push(format!(
+                "service `{service}` would wait for its files: copy `{path}` to the new machine, \
+                 and run `shoal node assign-path NODE {path}`"
+            )),
+            NodeData::Unmanaged(files) if is_lost => left_behind.push(format!(
+                "{files} has no copy and no backup: if the machine may still start, try that first"
+            )),
+            NodeData::Unmanaged(files) => {
+                left_behind.push(format!("{files} would be lost: {}", files.advice()));
+            }
+        }
+    }
     volumes.sort_by(|one, other| one.name.cmp(&other.name));
     let folders = folders(state, node.id);
     let mut notes = notes(state, node.id, &volumes);
@@ -45,12 +59,7 @@ pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Re
             "service `{service}` would start without its files: copy `{path}` to the new machine"
         )
     }));
-    obstacles.extend(holders::held(state, node.id).into_iter().map(|(path, service)| {
-        format!(
-            "service `{service}` would wait for its files: copy `{path}` to the new machine, and \
-             run `shoal node assign-path NODE {path}`"
-        )
-    }));
+    obstacles.extend(left_behind);
     if !is_lost {
         let guests = state.volumes_concerning(node.id);
         obstacles.extend(guests.filter_map(|volume| spare_data(state, volume, node.id, false)));

@@ -160,8 +160,12 @@ fn answers(found: &str) -> PathAnswers {
 }
 
 fn admit(state: &State, spec: &ServiceSpec, found: &str) -> Result<PathPlan, Failure> {
-    let service =
-        StackService { spec: spec.clone(), keeps_replicas: false, dependencies: Vec::new() };
+    let service = StackService {
+        spec: spec.clone(),
+        keeps_replicas: false,
+        dependencies: Vec::new(),
+        is_built: false,
+    };
     let item = Item { place: String::new(), content: Content::Service(Box::new(service)) };
     PathPlan::new(state, &[&item], &[], answers(found))
 }

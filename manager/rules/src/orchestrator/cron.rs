@@ -24,10 +24,20 @@ pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce()
     let waits_outdated = |task: &Task| {
         is_live(task) && task.status.state < TaskState::Assigned && factory.would_differ(task)
     };
+    // Its node would retry the old spec, perhaps for ever. An attempt that was running when the
+    // spec changed may end first.
+    let retries_outdated = |task: &Task| {
+        let crash = task.status.exits.last().filter(|exit| exit.is_crash());
+        let has_failed_since = crash.map(|exit| exit.at) > inputs.service.history.changed_at;
+        is_live(task)
+            && crash.is_some()
+            && (has_failed_since || !task.status.ready)
+            && factory.would_differ(task)
+    };
     // The tasks of earlier runs stay as history, for their logs.
     let is_over = |task: &Task| match is_running {
         true if task.spec_version < inputs.service.spec_version => is_wanted(task),
-        true => waits_outdated(task),
+        true => waits_outdated(task) || retries_outdated(task),
         false => is_live(task),
     };
     let ends = tasks(inputs).filter(|task| is_over(task)).map(|task| stop(inputs, task));

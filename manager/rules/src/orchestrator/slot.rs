@@ -95,10 +95,14 @@ impl<'a> Slot<'a> {
     }
 
     /// Whether a new task starts before the old one stops. Even with start-first there are
-    /// exceptions: a volume has one writer at a time, and a fenced task never runs beside another.
-    /// In the host's network the old task would answer the probes of the new one.
+    /// exceptions: a volume has one writer at a time unless it is declared for several, and a
+    /// fenced task never runs beside another. In the host's network the old task would answer the
+    /// probes of the new one.
     pub(super) fn starts_first(&self, service: &Service) -> bool {
-        let shares_volumes = |task: &Task| service.has_route_defaults() && !task.spec.writes_data();
+        let shares_volumes = |task: &Task| {
+            service.shares_written_volumes()
+                || (service.has_route_defaults() && !task.spec.writes_data())
+        };
         service.starts_first()
             && service.spec.task.node_network != Some(NodeNetwork::Host)
             && self.wanted().all(|task| {

@@ -84,6 +84,26 @@ pub fn abort(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreActio
     Ok(vec![StoreAction::Update(Object::Stack(Box::new(stack)))])
 }
 
+/// The write that marks a completed deployment as failed; none if another has followed it.
+///
+/// # Errors
+/// The stack does not exist.
+pub fn failure(
+    state: &State,
+    request: &shoal_model::control::request::FailDeployment,
+) -> Result<Vec<StoreAction>, Failure> {
+    const REASON_CHARS_MAX: usize = 1_000;
+    let mut stack = find(state, &request.stack)?.clone();
+    if stack.current.deployment_id != request.id
+        || stack.current.state != DeploymentState::Completed
+    {
+        return Ok(Vec::new());
+    }
+    stack.current.state = DeploymentState::Failed;
+    stack.deployment.error = Some(shoal_model::error::printable(&request.reason, REASON_CHARS_MAX));
+    Ok(vec![StoreAction::Update(Object::Stack(Box::new(stack)))])
+}
+
 /// Removes the record of a stack. Also returns the deployments whose parts can go then.
 pub fn removal(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentId>) {
     let stack = state.stack_by_name(name);

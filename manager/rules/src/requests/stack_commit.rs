@@ -2,7 +2,7 @@
 
 use crate::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
 use crate::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
-use crate::deployment::{binds, canary, dialect, passwords, project_paths, reversal};
+use crate::deployment::{binds, canary, dialect, orphans, passwords, project_paths, reversal};
 use crate::second_writer::SpecChange;
 use crate::volumes::writers;
 use crate::{Failure, images, labels, preview, rollback, service, together};
@@ -198,12 +198,18 @@ fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deploy
             role: Role::Ordinary,
         }
     });
-    let mut obsolete = if request.options.prune { left_out(state, steps) } else { Vec::new() };
-    obsolete
-        .retain(|id| live(state, *id).is_some_and(|it| !request.spared.contains(&it.spec.name)));
+    let services = steps.services();
+    let is_renamed = |old| services.iter().any(|new| orphans::is_renamed(state, old, &new.spec));
+    let mut obsolete = left_out(state, steps);
+    obsolete.retain(|id| {
+        live(state, *id).is_some_and(|old| {
+            (request.options.prune || is_renamed(old)) && !request.spared.contains(&old.spec.name)
+        })
+    });
     let mut deployment = Deployment {
         options: request.options,
         is_confined: steps.is_confined,
+        volume_sharers: steps.volume_sharers.to_vec(),
         image_allowances: if steps.is_confined {
             let specs: Vec<_> = steps.services().into_iter().map(|service| &service.spec).collect();
             images::allowances_used(state, steps.name, &specs)
@@ -226,17 +232,7 @@ fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deploy
 
 /// The services of the stack that the version does not name.
 fn left_out(state: &State, steps: &Steps<'_>) -> Vec<ServiceId> {
-    let names = steps.items.iter().filter_map(|item| match &item.content {
-        Content::Service(service) => Some(&service.spec.name),
-        Content::Disabled(name) => Some(name),
-        Content::File(_)
-        | Content::Network(_)
-        | Content::Secret(_)
-        | Content::Template(_)
-        | Content::Fillings(_)
-        | Content::BuildLog(_) => None,
-    });
-    let kept: BTreeSet<_> = names.collect();
+    let kept: BTreeSet<_> = steps.items.iter().filter_map(|it| orphans::declared(it)).collect();
     let own =
         state.live_services().filter(|service| steps.owns(&service.spec.labels, service.stack()));
     own.filter(|service| !kept.contains(&service.spec.name)).map(|service| service.id).collect()
@@ -258,6 +254,8 @@ fn has_content_of(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool 
         }
         if let Content::Service(service) = &mut item.content {
             service.spec.registry_auth = None;
+            // A version from before feature level 11 lacks this, and the file implies it.
+            service.is_built = false;
         }
         item.content
     };
@@ -343,6 +341,8 @@ pub fn trial(
         Ok(())
     })?;
     prune(copy, None)?;
+    let orphans = left_out.iter().filter_map(|id| live(copy.state(), *id));
+    outcome.orphans = orphans.map(|service| service.spec.name.clone()).collect();
     check_writers(&at_start, copy.state(), &stack.deployment)?;
     outcome.together = together::check_stack(&at_start, copy.state(), steps.name)?;
     // Beside a canary, a service with data waits for the promotion.

@@ -1,5 +1,6 @@
 //! The volumes and the paths of nodes that a spec writes, and what is known about them.
 
+use crate::database::Database;
 use crate::host_paths::admission::eligible;
 use crate::together::linking_volumes;
 use crate::volumes::writers;
@@ -28,6 +29,17 @@ impl<'a> Written<'a> {
         let volumes = task.written_volumes();
         let lasting = volumes.filter(move |name| !task.mount_of(name).is_some_and(is_tmpfs));
         lasting.map(Self::Volume).chain(task.written_paths().map(Self::Path))
+    }
+
+    /// The database that each task of the service would serve from this volume or path.
+    pub(super) fn database(self, spec: &ServiceSpec) -> Option<Database<'_>> {
+        Database::of(spec, |mount| match (&mount.kind, self) {
+            (MountKind::Volume { name, .. }, Self::Volume(own)) => name == own,
+            (MountKind::Bind { source, .. }, Self::Path(own)) => {
+                Path::new(source) == Path::new(own)
+            }
+            _ => false,
+        })
     }
 
     pub(super) fn is_in(self, task: &TaskSpec) -> bool {

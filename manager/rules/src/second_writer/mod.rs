@@ -6,11 +6,9 @@
 //! stopped by this rule. The limit that a user can set on a volume is in `volumes::writers`.
 //!
 //! * `data`: the volumes and paths that a spec writes, and what is known about them.
-//! * `database`: the specs that show a well-known database server.
 //! * `step`: which changes add a writer.
 
 mod data;
-mod database;
 mod step;
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,9 @@
 //! Which changes of services add a second writer.
 
 use super::data::{Written, may_meet};
-use super::database::Database;
 use crate::Failure;
 use crate::deployment::steps::is_one_off;
-use shoal_model::stack::{Stack, Stage};
+use shoal_model::stack::{Dialect, Stack, Stage};
 use shoal_model::{RecordedStack, Service, ServiceId, ServiceMode, ServiceSpec, TaskState};
 use shoal_store::{State, holds_node};
 
@@ -24,7 +23,7 @@ struct SecondWriter<'a> {
     spec: &'a ServiceSpec,
     /// The service that writes the data too. `None`: another task of the same service does.
     beside: Option<&'a ServiceSpec>,
-    /// Both writers are servers of one [`Database`].
+    /// Both writers are servers of one database.
     is_server: bool,
 }
 
@@ -55,8 +54,7 @@ impl<'a> SpecChange<'a> {
             for data in Written::by(&spec.task) {
                 let server = self.other_server(data, spec);
                 let adds_task = self.adds_task(data, spec);
-                let is_server =
-                    server.is_some() || (adds_task && Database::of(spec, data).is_some());
+                let is_server = server.is_some() || (adds_task && data.database(spec).is_some());
                 let beside = if is_server { server } else { self.rival(data, spec) };
                 if (beside.is_some() || adds_task) && self.is_guarded(data, is_server) {
                     found.push(SecondWriter { data, spec, beside, is_server });
@@ -92,14 +90,12 @@ impl<'a> SpecChange<'a> {
         }
         // With Swarm's meaning, the replicas that a volume has from its start are refused only
         // for a database.
-        data.links(state, spec)
-            || data.slot_max(state) == Some(1)
-            || Database::of(spec, data).is_some()
+        data.links(state, spec) || data.slot_max(state) == Some(1) || data.database(spec).is_some()
     }
 
     /// The service that serves the same database as this one would, even in the same file.
     fn other_server(&self, data: Written<'_>, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
-        let database = Database::of(spec, data).filter(|_| self.is_newcomer(data, spec))?;
+        let database = data.database(spec).filter(|_| self.is_newcomer(data, spec))?;
         let state = self.state;
         let staying = state.live_services().filter(|old| {
             !self.pruned.contains(&old.id) && self.specs.iter().all(|new| new.name != old.spec.name)
@@ -107,7 +103,7 @@ impl<'a> SpecChange<'a> {
         staying.map(|old| &old.spec).chain(self.specs.iter().copied()).find(|&other| {
             other.name != spec.name
                 && !is_stopped(other)
-                && Database::of(other, data).is_some_and(|theirs| theirs == database)
+                && data.database(other).is_some_and(|theirs| theirs == database)
                 && data.is_common(state, [spec, other])
                 && may_meet(state, [spec, other])
         })
@@ -180,10 +176,33 @@ impl SecondWriter<'_> {
             return format!("{what}. A second server on its files destroys a database: {way_out}");
         }
         let key = data.key(state);
+        let cost = self.cost_of_sharing(state).unwrap_or_default();
         format!(
             "{what}. That suits uploads, but destroys a database: {way_out}. If the data is for \
-             sharing, {key}"
+             sharing, {key}{cost}"
         )
+    }
+
+    /// Says that sharing keeps all replicas on one node, and how else they could run.
+    fn cost_of_sharing(&self, state: &State) -> Option<String> {
+        (self.beside.is_none() && self.data.links(state, self.spec)).then_some(())?;
+        let mut text = ". All replicas then run on one node, and stop when it fails".to_owned();
+        match self.data {
+            Written::Path(_) => {
+                text += ". If all nodes mount the same storage there, also write `x-shared: true`";
+            }
+            Written::Volume(_) => {
+                text += ". To spread them, put the volume on storage that all nodes reach, and \
+                         write `x-shared: many-writers`";
+            }
+        }
+        // A stack never returns from Compose's defaults to Swarm's.
+        let stack = stack_of(self.spec)?;
+        if state.stack_by_name(stack).is_none_or(|it| it.dialect == Dialect::Swarm) {
+            text += ". If the file was written for Swarm, `x-dialect: swarm` at its top gives each \
+                     node separate data, as Swarm does";
+        }
+        Some(text)
     }
 }
 

@@ -47,6 +47,9 @@ pub(super) fn write(
     mut draft: StackVariables,
     setter: Setter,
 ) -> Result<Option<StoreAction>, Failure> {
+    if setter != Setter::Admin {
+        crate::backup_keys::check_variables(state, &draft)?;
+    }
     draft.deployers.retain(|key, _| draft.values.contains_key(key));
     let stored = state.variables_of(&draft.stack);
     if let Some(stored) = stored {

@@ -69,6 +69,7 @@ pub fn accept(
         accept_all(&mut volume.status.backups, now);
         volume.status.backups.accepted_move = last_move(state, Some(&volume));
         volume.status.reduced_from = None;
+        volume.status.reduced_policy = None;
         return Ok(vec![update(volume)]);
     }
     let mut cluster = Cluster::clone(state.cluster().ok_or_else(no_cluster)?);

@@ -158,6 +158,40 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     warnings
 }
 
+/// Names the backup settings in which a volume will still differ from `spec`. A command has changed
+/// them, and deploying the same file again undoes no command.
+pub fn differences(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let difference = |volume: &Volume| {
+        let declared = spec.volumes.get(mount_name(spec, volume)?)?;
+        let next = followed(&volume.policy, &volume.declared, declared);
+        let (has, file) = next.backup.as_ref().zip(declared.backup.as_ref())?;
+        let settings = [
+            ("`to`", has.repository.location != file.repository.location),
+            ("`secret`", has.repository.secret != file.repository.secret),
+            ("`schedule`", file.schedule.is_some() && has.schedule != file.schedule),
+            ("the retention (`keep_*`)", has.keep != file.keep),
+            ("`max_pause`", has.pause_max != file.pause_max),
+            ("`before`", has.before != file.before),
+            ("`after`", has.after != file.after),
+            ("`verify`", file.verify.is_some() && has.verify != file.verify),
+            ("`verify_every`", file.verify.is_some() && has.verify_every != file.verify_every),
+            ("`check_every`", has.check_every != file.check_every),
+            ("`min_size`", has.size_bytes_min != file.size_bytes_min),
+        ];
+        let keys = Vec::from_iter(settings.into_iter().filter_map(|(key, is)| is.then_some(key)));
+        let name = &volume.name;
+        (!keys.is_empty()).then(|| {
+            format!(
+                "the backups of volume `{name}` differ from the file in {}, because a command has \
+                 changed them. A deployment keeps that: see `shoal volume inspect --cluster {name}`, \
+                 and change it with `shoal volume backup {name}`",
+                keys.join(", ")
+            )
+        })
+    };
+    state.volumes().filter_map(|volume| difference(volume)).collect()
+}
+
 /// What it costs to give a volume that exists its first snapshots or copies.
 fn conversion_warning(name: &str, before: &VolumePolicy, next: &VolumePolicy) -> Option<String> {
     let room = if next.image_size_bytes().is_some() {

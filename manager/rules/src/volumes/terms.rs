@@ -4,14 +4,16 @@
 //! even an admin's: its file, or the version that it rolls back to, may be a deployer's work.
 
 use shoal_model::schedule::Schedule;
-use shoal_model::volume::policy::RetentionTerms;
-use shoal_model::volume::{Protection, Retention, VolumePolicy};
+use shoal_model::volume::policy::{CHECK_EVERY_DEFAULT, RetentionTerms};
+use shoal_model::volume::{BackupPolicy, Protection, Retention, VolumePolicy};
 use shoal_model::{Timestamp, Volume};
 use shoal_store::State;
 use std::time::Duration;
 
 /// The most earlier settings that a volume remembers.
 const EARLIER_TERMS_MAX: usize = 32;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// How many times a schedule is sampled, at intervals of `SAMPLE_STEP`. The samples cover each hour
 /// of the day and each day of the week, over several months.
@@ -44,9 +46,9 @@ pub(crate) fn amend(stored: &Volume, changed: &mut Volume) {
     }
 }
 
-/// Records that a deployer's `new` policy has rarer backups or none, or that such a reduction has
-/// ended. The record stays while the schedule is unchanged, because an admin who changes another
-/// setting may not have noticed the reduction.
+/// Records that a deployer's `new` policy has weaker backups or none, or that such a reduction has
+/// ended. An admin's change ends it only for the settings that it changes, because the admin may
+/// not have noticed the others.
 pub(super) fn note_reduction(
     volume: &mut Volume,
     new: &VolumePolicy,
@@ -54,17 +56,97 @@ pub(super) fn note_reduction(
     now: Timestamp,
 ) {
     let (old, new) = (volume.policy.backup.as_ref(), new.backup.as_ref());
-    if old.map(|it| &it.schedule) == new.map(|it| &it.schedule) {
+    if old == new {
         return;
     }
-    let ended = old.map(|old| RetentionTerms { ended_at: Some(now), ..RetentionTerms::of(old) });
-    let former = volume.status.reduced_from.take().or(ended.map(Box::new));
-    volume.status.reduced_from = former.filter(|former| {
-        is_by_deployer
-            && new.is_none_or(|new| {
-                pause(new.schedule.as_ref(), now) > pause(former.schedule.as_ref(), now)
-            })
-    });
+    let former = match (former_policy(volume, new), is_by_deployer) {
+        (former, true) => former.or(old.cloned()),
+        (former, false) => former.zip(old.zip(new)).map(|(it, (old, new))| agreed(it, old, new)),
+    };
+    let former = former.filter(|former| new.is_none_or(|new| !weaker(former, new, now).is_empty()));
+    let status = &mut volume.status;
+    let ended_at = status.reduced_from.as_ref().and_then(|terms| terms.ended_at).or(Some(now));
+    status.reduced_from =
+        former.as_ref().map(|it| Box::new(RetentionTerms { ended_at, ..RetentionTerms::of(it) }));
+    status.reduced_policy = former.map(Box::new);
+}
+
+/// The policy that a deployer has weakened. If only its terms were stored, the other settings are
+/// today's, or else those of `next`.
+fn former_policy(volume: &Volume, next: Option<&BackupPolicy>) -> Option<BackupPolicy> {
+    let RetentionTerms { keep, schedule, .. } = volume.status.reduced_from.as_deref()?.clone();
+    let stored = volume.status.reduced_policy.as_deref();
+    Some(BackupPolicy {
+        keep,
+        schedule,
+        ..stored.or(volume.policy.backup.as_ref()).or(next)?.clone()
+    })
+}
+
+/// How a deployer has weakened the volume's backups, as participles such as `made rarer`.
+pub fn reductions(volume: &Volume, now: Timestamp) -> Vec<&'static str> {
+    let Some(policy) = &volume.policy.backup else { return vec!["turned off"] };
+    former_policy(volume, None).map(|former| weaker(&former, policy, now)).unwrap_or_default()
+}
+
+/// `former`, with each setting that an admin has changed from `old` to `new`.
+fn agreed(former: BackupPolicy, old: &BackupPolicy, new: &BackupPolicy) -> BackupPolicy {
+    macro_rules! merged {
+        ($($field:ident)*) => {
+            BackupPolicy {
+                $($field: if old.$field == new.$field { former.$field } else { Clone::clone(&new.$field) }),*
+            }
+        };
+    }
+    merged!(repository schedule keep pause_max before after verify verify_every check_every size_bytes_min)
+}
+
+/// The ways in which `new` protects less than `old`.
+fn weaker(old: &BackupPolicy, new: &BackupPolicy, now: Timestamp) -> Vec<&'static str> {
+    let [old_pause, new_pause] = [old, new].map(|it| pause(it.schedule.as_ref(), now));
+    // Zero stands for "only on request".
+    let period = |every: Option<Duration>, default| match every {
+        Some(Duration::ZERO) => Duration::MAX,
+        every => every.unwrap_or(default),
+    };
+    let is_tested_less = old.verify.is_some()
+        && (new.verify != old.verify
+            || period(new.verify_every, DAY) > period(old.verify_every, DAY));
+    // A minimum size takes the place of the comparison with the last backup.
+    let is_checked_less = period(new.check_every, CHECK_EVERY_DEFAULT)
+        > period(old.check_every, CHECK_EVERY_DEFAULT)
+        || (old.size_bytes_min.is_none() && new.size_bytes_min.is_some())
+        || new.size_bytes_min.unwrap_or(0) < old.size_bytes_min.unwrap_or(0);
+    // Any command can put other files into the backup, and take them away afterwards.
+    let is_inconsistent =
+        (new.pause_max.is_zero() && !old.pause_max.is_zero()) || new.before != old.before;
+    let ways = [
+        (new_pause > old_pause, "made rarer"),
+        (keeps_less((old.keep, old_pause), (new.keep, new_pause)), "given a shorter retention"),
+        (new.repository != old.repository, "sent to another repository"),
+        (is_inconsistent, "given another pause or `before` command"),
+        (is_tested_less || is_checked_less, "given weaker checks"),
+    ];
+    ways.into_iter().filter_map(|(holds, way)| holds.then_some(way)).collect()
+}
+
+/// Whether the `new` retention keeps fewer backups than the `old` one, or reaches less far back.
+/// Each comes with the time between two backups, by which `last` reaches back.
+fn keeps_less(old: (Retention, Duration), new: (Retention, Duration)) -> bool {
+    let counts = |it: Retention| [it.last, it.hourly, it.daily, it.weekly, it.monthly, it.yearly];
+    let reach = |(keep, pause): (Retention, Duration)| {
+        let steps = [pause, DAY / 24, DAY, DAY * 7, DAY * 30, DAY * 365];
+        let spans = counts(keep).into_iter().zip(steps);
+        spans
+            .map(|(count, step)| step.saturating_mul(count.saturating_sub(1)))
+            .max()
+            .max(keep.all_for)
+    };
+    let has_fewer = counts(new.0).into_iter().zip(counts(old.0)).any(|(new, old)| new < old);
+    // Without a schedule, it is not known how far back the last backups reach.
+    let reaches_less = old.1 < Duration::MAX && reach(new) < reach(old);
+    !new.0.keeps_all()
+        && (old.0.keeps_all() || has_fewer || new.0.all_for < old.0.all_for || reaches_less)
 }
 
 /// Notes that the first thing which a deployer has `declared` about a volume's backups is less than
@@ -98,7 +180,9 @@ pub fn note_first_terms(
     if let Some((longest, policy)) = rarest
         && declared.backup.as_ref().is_none_or(|own| pause(own.schedule.as_ref(), now) > longest)
     {
-        let terms = RetentionTerms { ended_at: Some(now), ..RetentionTerms::of(policy) };
+        // Only the schedule is compared, so the volume's own retention is no reduction.
+        let keep = declared.backup.as_ref().map_or(policy.keep, |own| own.keep);
+        let terms = RetentionTerms { ended_at: Some(now), keep, ..RetentionTerms::of(policy) };
         volume.status.reduced_from = Some(Box::new(terms));
     }
 }
@@ -121,7 +205,7 @@ fn longest_pause(schedule: &Schedule, now: Timestamp) -> Option<Duration> {
 mod tests {
     use super::*;
     use shoal_model::schedule::Overlap;
-    use shoal_model::volume::{BackupPolicy, Repository};
+    use shoal_model::volume::Repository;
     use shoal_model::zone::Zone;
     use shoal_model::{NodeId, VolumeId};
 
@@ -176,6 +260,40 @@ mod tests {
                 volume.policy = policy;
             }
             assert_eq!(volume.status.reduced_from.is_some(), is_noted, "{changes}");
+        }
+    }
+
+    #[test]
+    fn every_weakening_by_a_deployer_is_noted_until_it_is_undone() {
+        type Change = fn(&mut BackupPolicy);
+        let changes: [(Change, &[&str]); 8] = [
+            (|it| it.size_bytes_min = Some(1), &["given weaker checks"]),
+            (|it| it.keep.last = 1, &["given a shorter retention"]),
+            (|it| it.keep = Retention::default(), &[]),
+            (|it| it.keep.last = 20, &[]),
+            (|it| it.repository.location = "/c".to_owned(), &["sent to another repository"]),
+            (|it| it.verify = Some("true".to_owned()), &["given weaker checks"]),
+            (|it| it.check_every = Some(Duration::ZERO), &["given weaker checks"]),
+            (|it| it.before = None, &["given another pause or `before` command"]),
+        ];
+        let commands = (Some("dump".to_owned()), Some("check".to_owned()));
+        let good = BackupPolicy { before: commands.0, verify: commands.1, ..keeping(14) };
+        for (change, expected) in changes {
+            let mut volume = Volume::new(VolumeId::MIN, "data".to_owned(), NodeId::MIN);
+            let mut set = |backup: &BackupPolicy, is_by_deployer| {
+                let policy = VolumePolicy { backup: Some(backup.clone()), ..Default::default() };
+                note_reduction(&mut volume, &policy, is_by_deployer, Timestamp(1));
+                volume.policy = policy;
+                reductions(&volume, Timestamp(1))
+            };
+            set(&good, false);
+            let mut changed = good.clone();
+            change(&mut changed);
+            assert_eq!(set(&changed, true), expected);
+            // An admin who changes another setting has not agreed.
+            changed.after = Some("true".to_owned());
+            assert_eq!(set(&changed, false), expected);
+            assert!(!set(&good, true).iter().any(|way| expected.contains(way)));
         }
     }
 

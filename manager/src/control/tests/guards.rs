@@ -135,7 +135,8 @@ async fn a_stack_is_told_that_a_volume_keeps_its_options() {
     let world = with_database(NodeState::Ready).await;
     let deployment = |options: Labels| {
         let spec = database(options);
-        let service = StackService { spec, keeps_replicas: false, dependencies: Vec::new() };
+        let service =
+            StackService { spec, keeps_replicas: false, dependencies: Vec::new(), is_built: false };
         let item = Item { place: String::new(), content: Content::Service(Box::new(service)) };
         PlannedChange::Stack { services: vec![item], names: ["db".to_owned()].into() }
     };

@@ -297,11 +297,14 @@ pub(super) fn try_deploy(
         guessed_paths: Vec::new(),
         variables: None,
         spared: Vec::new(),
+        accepted_losses: None,
+        volume_sharers: Vec::new(),
     };
     let items = request.items.iter().collect();
     let now = world.wall();
     let preview = preview::id_after(&world.state, &request);
     let steps = Steps {
+        volume_sharers: &request.volume_sharers,
         name: "shop",
         items,
         is_rollback: false,
@@ -369,7 +372,7 @@ pub(super) fn service(name: &str, version: &str, needs: &[&str]) -> Item {
         restart: false,
     };
     let dependencies = needs.iter().map(dependency).collect();
-    let service = StackService { spec, keeps_replicas: true, dependencies };
+    let service = StackService { spec, keeps_replicas: true, dependencies, is_built: false };
     Item { place: String::new(), content: Content::Service(Box::new(service)) }
 }
 

@@ -52,6 +52,7 @@ fn a_service_names_a_secret_by_its_real_name() {
         newest,
         older: Vec::new(),
         stack: Default::default(),
+        is_backup_key: false,
     };
     let user = |name: &str| {
         let name = name.to_owned();

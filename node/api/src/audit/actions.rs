@@ -107,6 +107,7 @@ const ROUTES: &[(&str, AuditKind, &str)] = &[
     ("POST /docker-projects/{}/image", Write, "take image from Docker"),
     ("POST /docker-projects/{}/secret", Secret, "read secret in Docker"),
     ("POST /docker-projects/{}/step", Write, "move Docker project"),
+    ("POST /stacks/{}/fail", Write, "mark stack deployment as failed"),
     ("POST /stacks/{}/promote", Write, "promote stack"),
     ("POST /stacks/{}/rollback", Write, "roll back stack"),
     ("POST /stacks/{}/variables", Write, "change variables"),

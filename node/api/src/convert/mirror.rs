@@ -36,6 +36,7 @@ macro_rules! both_ways {
 
 both_ways!(spec::FailureAction, wire::service::FailureAction: Pause Continue Rollback);
 both_ways!(spec::UpdateOrder, wire::service::UpdateOrder: StopFirst StartFirst);
+both_ways!(shoal_model::stack::LossKind, shoal_wire::v1::stack::LossKind: LastRoute Data);
 both_ways!(shoal_model::host_path::BindData, wire::bind_rule::BindData: None One Each Shared);
 both_ways!(spec::EndpointMode, wire::service::EndpointMode: Vip DnsRoundRobin);
 both_ways!(spec::PublishMode, wire::service::PublishMode: Ingress Host);

@@ -8,6 +8,7 @@ use shoal_history::failed_requests::FailureRecorder;
 use shoal_history::requests::Taken;
 use shoal_ingress::{ProxyHandle, ProxyOptions};
 use shoal_model::ingress::ProxyHealth;
+use shoal_model::route_probe::{ProbeRoutes, RouteResponses};
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_overlay_net::Transport;
 use shoal_queries::OwnProxy;
@@ -42,6 +43,10 @@ impl QueriedProxy {
 }
 
 impl OwnProxy for QueriedProxy {
+    fn probe_routes(&self, question: ProbeRoutes) -> BoxFuture<'_, Option<RouteResponses>> {
+        async move { self.proxy.probe_routes(&question).await }.boxed()
+    }
+
     fn health(&self) -> BoxFuture<'_, Option<ProxyHealth>> {
         async move { Some(self.proxy.counters().await?.health) }.boxed()
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use shoal_model::error::printable;
 use shoal_model::ingress::DURATION_BOUNDS_MS;
 use shoal_model::request_counts::{RequestCounts, RequestSubject};
-use shoal_wire::v1::route_traffic::{RouteTraffic, TrafficSeries, TrafficTotal};
+use shoal_wire::v1::route_traffic::{DurationBucket, RouteTraffic, TrafficSeries, TrafficTotal};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -122,11 +122,19 @@ fn columns(subject: &RequestSubject, steps: &Steps, points: usize) -> TrafficSer
         service: subject.service.clone(),
         version: subject.version,
         total: total(&sum(steps)),
+        durations: buckets(&sum(steps)),
         requests: each().map(|step| step.map_or(0, |step| step.requests)).collect(),
         errors: each().map(|step| step.map_or(0, |step| step.errors)).collect(),
         unanswered: (0..points).map(|step| steps.get(&step).map_or(0, unanswered)).collect(),
         p95_ms: each().map(|step| step.map(|step| step.p95_ms)).collect(),
     }
+}
+
+fn buckets(counts: &RequestCounts) -> Vec<DurationBucket> {
+    let longest_ms = counts.duration_max_us.div_ceil(1_000);
+    let bounds = DURATION_BOUNDS_MS.into_iter().chain([u64::MAX]);
+    let filled = counts.durations.into_iter().zip(bounds).filter(|(requests, _)| *requests > 0);
+    filled.map(|(requests, end)| DurationBucket { max_ms: end.min(longest_ms), requests }).collect()
 }
 
 /// The most requests that can have been both abandoned and slow. The counts don't say which were

@@ -15,4 +15,9 @@ mod ci {
     fn root_a_stolen_token_neither_removes_a_backup_nor_reads_its_keys() {
         story(1, 0, "stolen_token");
     }
+
+    #[test]
+    fn root_the_keys_that_an_admin_deploys_for_backups_are_out_of_a_deployers_reach() {
+        story(1, 0, "backup_keys");
+    }
 }

@@ -54,7 +54,7 @@ refused 'web.env' dan deploy -p shop-preview --expires 1h
 printf '%s\n' PASSWORD=hush-old KEY=sealed-old >.env; echo old >cert
 refused '.env differs from what the cluster has for stack shop: PASSWORD, secret shop_key' dan deploy
 got_has 'cert differs'; hides
-has 'Env.URL: pg://shop:${PASSWORD}@db' dan deploy --plan; hides
+has 'Env.URL: (hidden) → pg://shop:${PASSWORD}@db' dan deploy --plan; hides
 has 'hush-one@db → pg://shop:hush-old' dan deploy --plan --show-values
 BARE=hush-bare has 'Env.${BARE}' dan deploy --plan -c compose.yaml -c - <<<'services: {web: {environment: ["${BARE}"]}}'; hides
 dan deploy --variables stored

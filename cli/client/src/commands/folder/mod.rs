@@ -130,7 +130,7 @@ impl Folder {
         command: &mut Command,
     ) -> Result<()> {
         let Ok(stack) = &self.stack else { return Ok(()) };
-        names::complete(client, stack, command).await
+        names::complete(client, stack, self.target.is_some(), command).await
     }
 
     fn absent(why: Unknown) -> Self {
@@ -190,7 +190,10 @@ impl Folder {
     /// file, `/dev/null` is used, so that `.env` is not read in its place.
     fn add_env_file(&self, flags: &mut FileFlags) -> Result<()> {
         let file = self.target.as_ref().and_then(|target| target.env_file.as_ref());
-        if let Some(file) = file.filter(|_| flags.env_file.is_empty()) {
+        let Some(file) = file else { return Ok(()) };
+        flags.target_env_files.clone_from(&flags.env_file);
+        if flags.env_file.is_empty() {
+            flags.target_env_files.push(file.clone());
             let way_out = "name it with --env-file";
             repository::check_inside(&self.dir, file, way_out).map_err(|_| {
                 let file = file.display();

@@ -16,7 +16,14 @@ use std::collections::BTreeSet;
 const AFTER_SERVICE: &[char] = &['.', '=', ':'];
 const AFTER_VOLUME: &[char] = &['@'];
 
-pub(super) async fn complete(client: &Client, stack: &str, command: &mut Command) -> Result<()> {
+/// `is_target`: the stack is a target's. Other stacks then have the same short names, and the
+/// daemon must not suggest those.
+pub(super) async fn complete(
+    client: &Client,
+    stack: &str,
+    is_target: bool,
+    command: &mut Command,
+) -> Result<()> {
     if let Command::Stack(command) = command {
         return shift_versions(client, stack, command).await;
     }
@@ -25,6 +32,15 @@ pub(super) async fn complete(client: &Client, stack: &str, command: &mut Command
     let is_volume = matches!(command, Command::Volume(_));
     let may_be_local =
         matches!(command, Command::Volume(VolumeCommand::Inspect { cluster: false, .. }));
+    let may_be_new = matches!(
+        command,
+        Command::Volume(
+            VolumeCommand::Adopt(_)
+                | VolumeCommand::Restore(_)
+                | VolumeCommand::Backups(_)
+                | VolumeCommand::Fetch(_)
+        )
+    );
     let mut words = words(command);
     words.retain(|word| !word.starts_with(&prefix));
     if words.is_empty() {
@@ -43,7 +59,9 @@ pub(super) async fn complete(client: &Client, stack: &str, command: &mut Command
     };
     for word in words {
         let name = word.split(ends).next().unwrap_or_default();
-        if known.contains(name) || !known.contains(&format!("{prefix}{name}")) {
+        let is_own = known.contains(&format!("{prefix}{name}"));
+        let is_anothers = || known.iter().any(|it| it.ends_with(&format!("_{name}")));
+        if known.contains(name) || !(is_own || (is_target && !may_be_new && is_anothers())) {
             continue;
         }
         if may_be_local
@@ -51,6 +69,10 @@ pub(super) async fn complete(client: &Client, stack: &str, command: &mut Command
             && client.get(&["volumes", name]).send().await.is_ok()
         {
             continue;
+        }
+        if !is_own {
+            let kind = if is_volume { "volume" } else { "service" };
+            return Err(CliError::Refused(format!("stack `{stack}` has no {kind} `{name}`")));
         }
         if destroys {
             return Err(CliError::Refused(format!(

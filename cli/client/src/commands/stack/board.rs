@@ -5,6 +5,11 @@ use crate::render::human;
 use crate::terminal;
 use std::io::IsTerminal;
 
+/// The line that stays when a step of a deployment has ended.
+pub(super) fn step(what: &str, took: std::time::Duration) -> String {
+    format!("{what} ({:.1}s)\n", took.as_secs_f64())
+}
+
 pub(super) struct Board {
     /// Whether the board is drawn at all: standard error is a terminal, and the command is not
     /// quiet.

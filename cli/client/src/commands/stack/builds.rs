@@ -1,9 +1,10 @@
-//! Builds the images of a stack, equal ones once. A build that succeeds takes two lines, and one
+//! Builds the images of a stack, equal ones once. A build that succeeds takes one line, and one
 //! that fails shows its log.
 
 use super::base_images;
-use super::board::Board;
+use super::board::{self, Board};
 use super::build_log::BuildLog;
+use super::exposure;
 use super::files::Loaded;
 use super::images::{arguments, exists, in_use};
 use super::objects::warn;
@@ -15,8 +16,10 @@ use crate::commands::build_parts::{Parts, plans};
 use crate::commands::print;
 use crate::connection::config::variable;
 use crate::error::{CliError, Result};
+use crate::masking;
 use crate::render::build_steps::Steps;
 use futures_util::future;
+use parking_lot::Mutex;
 use shoal_compose::{Build, Pull, Service};
 use shoal_model::error::printable;
 use shoal_model::release::BUILD_LOG_BYTES_MAX;
@@ -28,6 +31,7 @@ use shoal_wire::docker::system::Version;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::v1::build_plan::{BuildPlan, ImageUser, WantedBuild};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 /// Without a terminal, a long build says this often where it is, so that nobody takes it for stuck.
@@ -313,15 +317,21 @@ async fn run_one(
     for part in &parts.list {
         let title = part.title.as_ref().map(|title| format!(" for {title}")).unwrap_or_default();
         let heading = format!("Building image {names}{title}\n");
-        print(&heading)?;
-        let mut watcher = Watcher::new(build, is_verbose, args.wait.quiet);
-        let outcome =
-            build_observed(&part.client, &part.args, &mut |message| watcher.hear(message)).await;
-        let seconds = watcher.start.elapsed().as_secs_f64();
+        if is_verbose {
+            print(&heading)?;
+        }
+        let watcher = Mutex::new(Watcher::new(build, &heading, is_verbose, args.wait.quiet));
+        let mut hear = |message: &Message| watcher.lock().hear(message);
+        let outcome = tokio::select! {
+            outcome = build_observed(&part.client, &part.args, &mut hear) => outcome,
+            never = keep_showing(&watcher) => match never {},
+        };
+        let watcher = watcher.into_inner();
+        let took = watcher.start.elapsed();
         let log = watcher.end();
         ids.push(outcome.map_err(|error| {
                 if !is_verbose {
-                    eprint!("{}", log.whole());
+                    eprint!("{}", masking::foreign(&log.whole()));
                 }
                 let mut why = log.masked(&part.explain(error).text().unwrap_or_default());
                 if parts.list.len() > 1 {
@@ -333,11 +343,17 @@ async fn run_one(
                 if lacks_git && log.whole().contains("git") {
                     why += "\nIf the build needs `.git`, add the line `!.git` to .dockerignore.";
                 }
+                if let Some(path) = sources.private.iter().find(|it| log.whole().contains(&*it.to_string_lossy())) {
+                    let path = path.display();
+                    why += &format!("\nIf the build needs `{path}`, add the line `!{path}` to .dockerignore.");
+                }
                 failed(place, &names, &why)
             })?);
-        if !args.wait.quiet {
-            eprintln!("Built in {seconds:.1}s");
-        }
+        let without = match sources.private.as_slice() {
+            [] => String::new(),
+            paths => format!(", without {}", exposure::listed(paths)),
+        };
+        print(&board::step(&format!("Built image {names}{title}{without}"), took))?;
         let share = log_bytes_max / parts.list.len();
         logs += &heading;
         logs += &log.tail(share.saturating_sub(heading.len()));
@@ -345,6 +361,15 @@ async fn run_one(
     let combined = parts.combine(client, ids).await;
     combined.map_err(|error| failed(place, &names, &error.text().unwrap_or_default()))?;
     Ok(logs)
+}
+
+/// Shows the time of a build while its steps print nothing.
+async fn keep_showing(watcher: &Mutex<Watcher>) -> Infallible {
+    let mut ticks = tokio::time::interval(Duration::from_millis(500));
+    loop {
+        ticks.tick().await;
+        watcher.lock().show();
+    }
 }
 
 /// The running image whose steps the build may take over. Another node than this manager may lack
@@ -366,6 +391,7 @@ fn failed(place: &str, image: &str, why: &str) -> CliError {
 
 /// Keeps the log of a running build, and shows where the build is.
 struct Watcher {
+    heading: String,
     start: Instant,
     steps: Steps,
     log: BuildLog,
@@ -379,10 +405,11 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn new(build: &Build, is_verbose: bool, is_quiet: bool) -> Self {
+    fn new(build: &Build, heading: &str, is_verbose: bool, is_quiet: bool) -> Self {
         let board = Board::new(is_verbose || is_quiet);
         let is_silent = !is_verbose && !is_quiet && !board.is_live;
         Self {
+            heading: heading.trim_end().to_owned(),
             start: Instant::now(),
             steps: Steps::default(),
             log: BuildLog::new(build.secrets.iter().map(|(_, data)| data.as_slice())),
@@ -411,13 +438,17 @@ impl Watcher {
             }
             _ => {}
         }
-        let rows = self.running.values().chain([&self.last_line]);
+        self.show();
+    }
+
+    fn show(&mut self) {
+        let (now, heading) = (self.start.elapsed(), &self.heading);
+        let rows = self.running.values().chain([&self.last_line]).filter(|row| !row.is_empty());
         let text: String = rows.map(|row| format!("  {row}\n")).collect();
-        self.board.draw(&text);
-        if self.sign_at.is_some_and(|at| now >= at)
-            && let Some(title) = self.running.values().next()
-        {
-            eprintln!("Still building after {}s: {title}", now.as_secs());
+        self.board.draw(&format!("{heading} ({}s)\n{text}", now.as_secs()));
+        if self.sign_at.is_some_and(|at| now >= at) {
+            let step = self.running.values().next().map(|title| format!(": {title}"));
+            eprintln!("{heading}, for {}s so far{}", now.as_secs(), step.unwrap_or_default());
             self.sign_at = Some(now + SIGN_OF_LIFE_PERIOD);
         }
     }
@@ -425,10 +456,10 @@ impl Watcher {
     fn keep(&mut self, lines: &str) {
         let lines = self.log.add(lines);
         if let Some(line) = lines.lines().next_back() {
-            self.last_line = printable(line, LINE_CHARS_MAX);
+            self.last_line = printable(&masking::foreign(line), LINE_CHARS_MAX);
         }
         if self.is_verbose {
-            eprint!("{lines}");
+            eprint!("{}", masking::foreign(&lines));
         }
     }
 

@@ -6,16 +6,21 @@ use super::existing_data::BackupAnswer;
 use super::files::{self, Loaded};
 use super::kept_images::Kept;
 use super::objects::warn;
+use super::route_check::Baseline;
+use super::{
+    blanks, commits, consent, env_files, existing_data, from_docker, route_check, writers,
+};
 use super::{builds, image_names, images, kept_images, readiness, release, rights, summary, watch};
-use super::{existing_data, from_docker, writers};
 use crate::args::stack::{DeployArgs, Resolve};
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
 use crate::error::{CliError, Result};
 use crate::masking;
+use crate::program::program_name;
 use crate::spec::parse;
 use crate::wait::retry;
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
+use futures_util::FutureExt as _;
 use shoal_compose::{Condition, Service, Stack};
 use shoal_model::level;
 use shoal_model::secret::SecretKind;
@@ -25,7 +30,8 @@ use shoal_wire::docker::service as docker;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::{
     self as wire, CONTENT, ContentQuery, DEPLOY, Dependency, DependencyCondition, DeployOptions,
-    DeployRequest, Deployed, StackNetwork, StackSecret, StackService, StackVersion,
+    DeployRequest, Deployed, DeploymentState, StackNetwork, StackSecret, StackService,
+    StackVersion,
 };
 use std::collections::BTreeSet;
 
@@ -80,16 +86,27 @@ async fn carry_out(
     image_names::adapt(client, &mut loaded.stack, args.no_build).await?;
     // The version is read before the builds, so that a deployment that overtakes this one meanwhile
     // is not overwritten.
-    let (mut versions, present, mut due, on_nodes) = tokio::try_join!(
+    let (mut versions, present, mut due, on_nodes, routes) = tokio::try_join!(
         kept_versions(client, &name),
         client.get(&["services"]).json::<Vec<docker::Service>>(),
         builds::due(client, args, &loaded),
         existing_data::on_nodes(client, args, &loaded),
+        route_check::baseline(client, &name, &options).map(Ok),
     )?;
-    let stamps =
-        keep_images(client, args, &mut loaded.stack, &mut due, &present, &versions).await?;
-    for note in BTreeSet::from_iter(due.iter().flat_map(|due| &due.sources.notes)) {
-        eprintln!("{note}");
+    blanks::check(client, &loaded.stack, &loaded.blanks, &present).await?;
+    let is_preview = options.expires_after_ms.is_some();
+    commits::warning(&loaded.folder, &versions).filter(|_| !is_preview).into_iter().for_each(warn);
+    let mut stamps = env_files::stamps(&due);
+    stamps
+        .extend(keep_images(client, args, &mut loaded.stack, &mut due, &present, &versions).await?);
+    env_files::confirm(&due, &loaded.stack, &present, &versions, args)?;
+    BTreeSet::from_iter(due.iter().flat_map(|due| &due.sources.warnings))
+        .into_iter()
+        .for_each(warn);
+    // These are the same for every release.
+    if options.plan || args.verbose || (versions.is_empty() && !args.wait.quiet) {
+        let notes = BTreeSet::from_iter(due.iter().flat_map(|due| &due.sources.notes));
+        notes.into_iter().for_each(|note| eprintln!("{note}"));
     }
     let before = versions.pop();
     let follows = before.as_ref().map(|version| version.deployment_id.clone()).unwrap_or_default();
@@ -102,10 +119,13 @@ async fn carry_out(
         check_values(client, &loaded, plan()?).await?;
     }
     let backups = existing_data::ask_early(client, args, &name, &on_nodes, plan).await?;
+    let follows_failure = before.as_ref().is_some_and(|it| it.state == DeploymentState::Failed);
+    let routes = if follows_failure { Baseline::Irrelevant } else { routes };
     let mut draft = Draft { args, loaded: &loaded, options, present, follows, stamps, backups };
     let mut deployed = draft.hand_over(client, due).await?;
     drop_repeated(&mut deployed.warnings, &loaded.stack.warnings);
     images::name_unbuilt(&mut deployed.services);
+    let losses = std::mem::take(&mut deployed.losses);
     let outcome = summary::Outcome::of(&deployed, before.map(|version| version.version));
     match (watch::report(client, &name, deployed, &args.wait).await, &loaded.note_for_failure) {
         (Err(CliError::NotConverged(text)), Some(note)) => {
@@ -113,7 +133,9 @@ async fn carry_out(
         }
         (outcome, _) => outcome?,
     }
-    summary::show(client, &name, &outcome, &args.wait).await
+    // Only a plan has losses that are not accepted.
+    consent::accept(&losses, &loaded.stack, args)?;
+    summary::show(client, &name, &outcome, &routes, &args.wait).await
 }
 
 /// A build has an admin's rights too, so the leader judges the values of deployers before it runs.
@@ -228,13 +250,21 @@ impl Draft<'_> {
         }
     }
 
-    /// Sends the version, and once more if the leader first needs the user's word about backups.
+    /// Sends the version, and again if the leader first needs the user's word about backups or
+    /// losses.
     async fn submit(&mut self, client: &Client, mut request: DeployRequest) -> Result<Deployed> {
+        let stack = &self.loaded.stack;
+        // Under Docker's name, the command asks no more than Docker's client does.
+        request.accepted_losses = (program_name() != "docker").then(Vec::new);
         loop {
             self.backups.put_into(&mut request);
             match send(client, &self.loaded.stack.name, request.clone()).await {
                 Err(CliError::Daemon { code: ErrorCode::ChoiceNeeded, message, .. }) => {
                     self.backups = self.backups.after(self.args, &message, &[])?;
+                }
+                Ok(Deployed { losses, .. }) if !losses.is_empty() && !self.options.plan => {
+                    consent::accept(&losses, stack, self.args)?;
+                    request.accepted_losses.get_or_insert_default().extend(losses);
                 }
                 answer => return answer.map_err(refusal),
             }
@@ -306,10 +336,14 @@ async fn send(client: &Client, name: &str, mut request: DeployRequest) -> Result
     let answer = client.v1(&DEPLOY, &[name]).body(&request).send().await;
     let is_refused =
         matches!(answer, Err(CliError::Daemon { code: ErrorCode::InvalidArgument, .. }));
-    if !is_refused || !client.is_below(level::V0_3).await.unwrap_or(false) {
+    if !is_refused || !client.is_below(level::V0_4).await.unwrap_or(false) {
         return answer;
     }
-    request.release.stamps.clear();
+    request.accepted_losses = None;
+    request.services.iter_mut().for_each(|service| service.built = false);
+    if client.is_below(level::V0_3).await.unwrap_or(false) {
+        request.release.stamps.clear();
+    }
     if client.is_old_daemon().await? {
         request.release = Default::default();
         request.build_log.clear();
@@ -405,5 +439,6 @@ fn service(service: Service) -> StackService {
     });
     let place = service.place;
     let spec = service.spec;
-    StackService { place, spec, depends_on: depends_on.collect(), registry_auth: None }
+    let built = service.is_built;
+    StackService { place, spec, depends_on: depends_on.collect(), registry_auth: None, built }
 }

@@ -3,11 +3,11 @@
 //! Nodes say what they have. The leader knows about backups, and refuses the version until it has
 //! the answer. The user gets one question about both.
 
+use super::consent;
 use super::files::Loaded;
 use super::objects::warn;
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
-use crate::commands::prune::confirm;
 use crate::error::{CliError, Result};
 use shoal_model::error::escaped;
 use shoal_model::project_files::PATH_LABEL;
@@ -17,7 +17,6 @@ use shoal_wire::v1::from_docker::{
     DataKind, EXISTING_DATA, ExistingData, UnadoptedData, WantedVolume, WantedVolumes,
 };
 use shoal_wire::v1::stack::{DEPLOY, DeployRequest};
-use std::io::IsTerminal as _;
 
 const LACKS_DATA: &str = "the stack would start without data that exists:";
 
@@ -197,17 +196,12 @@ pub(super) fn ask(args: &DeployArgs, lacking: &[String]) -> Result<()> {
         warn(text);
         return Ok(());
     }
-    if !can_ask(args) {
-        return Err(CliError::Refused(format!(
-            "{text}\nNothing was changed. To start without it, add --ignore-existing-data."
-        )));
-    }
-    warn(text);
-    if confirm()? { Ok(()) } else { Err(CliError::refused("nothing was changed")) }
+    let advice = "To start without it, add --ignore-existing-data.";
+    if args.wait.plan { Err(consent::refusal(&text, advice)) } else { consent::ask(&text, advice) }
 }
 
 fn can_ask(args: &DeployArgs) -> bool {
-    !args.wait.plan && std::io::stdin().is_terminal()
+    !args.wait.plan && consent::can_ask()
 }
 
 fn listing<'a>(lines: impl Iterator<Item = &'a str>) -> String {

@@ -18,10 +18,27 @@ const NAMES_MAX: usize = 5;
 const COPY_WORDS: &str =
     "another back backup bak bk bkp copy old orig original prev previous save swo swp t temp tmp z";
 
-/// How to send the context, and the lines that tell the user about it. What the Dockerfile or an
-/// exception in `.dockerignore` names is sent. So is everything in Swarm's dialect, where a stack
-/// may always have relied on it.
-pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter, Vec<String>) {
+/// What a build gets of its context, and what the user is told about that.
+pub(super) struct Exposure {
+    pub(super) filter: ContextFilter,
+    /// The secrets and env files that stay out.
+    pub(super) private: Vec<PathBuf>,
+    pub(super) env_files: EnvFiles,
+    pub(super) warnings: Vec<String>,
+    pub(super) notes: Vec<String>,
+}
+
+/// The files of a context that are named `.env*`, and that the project does not name.
+#[derive(Default)]
+pub(super) struct EnvFiles {
+    pub(super) sent: BTreeSet<PathBuf>,
+    /// Those that stay out because git ignores them.
+    pub(super) withheld: Vec<PathBuf>,
+}
+
+/// Decides how to send the context. What the Dockerfile or an exception in `.dockerignore` names is
+/// sent. So is everything in Swarm's dialect, where a stack may always have relied on it.
+pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> Exposure {
     let dockerfile = String::from_utf8_lossy(&context.dockerfile);
     let lines = dockerfile.lines().filter(|line| !line.trim_start().starts_with('#'));
     let is_border = |letter: char| !letter.is_alphanumeric() && !"._-".contains(letter);
@@ -36,7 +53,7 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
     };
     let omits_git = !is_wanted(Path::new(".git")) && !words.contains(&"git");
     let checkout = loaded.paths.checkout.clone();
-    let (mut left_out, mut notes) = (Vec::new(), Vec::new());
+    let (mut left_out, mut warnings) = (Vec::new(), Vec::new());
     let private_files = with_copies(&loaded.private_files);
     let existing = private_files.iter().filter(|path| path.is_file());
     for file in existing.filter_map(|path| path.canonicalize().ok()) {
@@ -45,10 +62,10 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
         {
             continue;
         }
-        let (name, rules) = (path.display(), context.rules_path.display());
+        let (name, rules) = (path.display(), rules_name(context));
         if is_wanted(path) || checkout.tracks(&file) {
-            notes.push(format!(
-                "WARNING: `{name}` is a secret or an env file, and lies in a build's context, so \
+            warnings.push(format!(
+                "`{name}` is a secret or an env file, and lies in a build's context, so \
                  `COPY . .` puts it into the image and onto the nodes' disks: add the line `{name}` \
                  to {rules}"
             ));
@@ -56,28 +73,68 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> (ContextFilter,
             left_out.push(path.to_owned());
         }
     }
-    let mut ignored = ignored_by_git(context, &private_files);
+    let ignored = ignored_by_git(context, &private_files);
+    let (env_files, mut ignored): (Vec<_>, Vec<_>) =
+        ignored.into_iter().partition(|path| is_env_file(path));
+    let (named, withheld): (Vec<_>, Vec<_>) = env_files.into_iter().partition(|it| is_wanted(it));
+    left_out.extend(withheld.iter().cloned());
+    let private = left_out.clone();
+    let env_files = EnvFiles { sent: other_env_files(context).chain(named).collect(), withheld };
     ignored.retain(|path| !is_excepted(path) && !words.iter().any(|word| path == Path::new(word)));
     let (litter, sent): (Vec<_>, Vec<_>) =
         ignored.into_iter().partition(|path| is_litter(path, &dockerfile) && !is_wanted(path));
     left_out.extend(litter);
+    let notes = notes(context, &left_out, &sent);
+    let filter = ContextFilter { checkout, left_out, omits_git };
+    Exposure { filter, private, env_files, warnings, notes }
+}
+
+/// The path of the context's `.dockerignore`, from the working directory if it is below that.
+fn rules_name(context: &LocalContext) -> String {
+    let here = std::env::current_dir().unwrap_or_default();
+    context.rules_path.strip_prefix(here).unwrap_or(&context.rules_path).display().to_string()
+}
+
+/// Some templates keep such files in a directory, as in `.envs/.production`.
+fn is_env_file(path: &Path) -> bool {
+    path.iter().any(|name| name.as_bytes().starts_with(b".env"))
+}
+
+/// The env files that git does not ignore, or those at the top of a context outside of git.
+fn other_env_files(context: &LocalContext) -> impl Iterator<Item = PathBuf> {
+    let listing = git(&context.dir, &["ls-files", "-zco", "--exclude-standard"]);
+    let mut all =
+        Vec::from_iter(String::from_utf8_lossy(&listing).split_terminator('\0').map(PathBuf::from));
+    if all.is_empty() {
+        let entries = context.dir.read_dir().into_iter().flatten().flatten();
+        all.extend(entries.map(|entry| PathBuf::from(entry.file_name())));
+    }
+    all.retain(|it| {
+        is_env_file(it) && !context.rules.excludes(it.as_os_str().as_bytes()).unwrap_or(false)
+    });
+    all.into_iter()
+}
+
+/// `sent` are the files that the build gets although git ignores them.
+fn notes(context: &LocalContext, left_out: &[PathBuf], sent: &[PathBuf]) -> Vec<String> {
+    let mut notes = Vec::new();
     if let Some(first) = left_out.first() {
         notes.push(format!(
             "The build does not get {}. If it needs such a file, add a line like `!{}` to {}",
-            listed(&left_out),
+            listed(left_out),
             first.display(),
-            context.rules_path.display()
+            rules_name(context)
         ));
     }
     if !sent.is_empty() {
         notes.push(format!(
             "The build gets files that git ignores, so another checkout may give another image: \
              {}. Unless it needs them, list them in {}",
-            listed(&sent),
-            context.rules_path.display()
+            listed(sent),
+            rules_name(context)
         ));
     }
-    (ContextFilter { checkout, left_out, omits_git }, notes)
+    notes
 }
 
 /// The files, and the copies that lie beside them or beside the targets of their links.
@@ -130,7 +187,7 @@ fn ignored_by_git(context: &LocalContext, private_files: &BTreeSet<PathBuf>) -> 
     names.filter(is_stray).map(PathBuf::from).collect()
 }
 
-fn listed(paths: &[PathBuf]) -> String {
+pub(super) fn listed(paths: &[PathBuf]) -> String {
     let names = paths.iter().take(NAMES_MAX).map(|path| format!("`{}`", path.display()));
     let names = Vec::from_iter(names).join(", ");
     match paths.len().saturating_sub(NAMES_MAX) {

@@ -11,7 +11,8 @@ use crate::masking::{self, Mask};
 use crate::{checkout, repository};
 use parking_lot::Mutex;
 use shoal_compose::{
-    self as compose, FILE_BYTES_MAX, Input, PROJECT_NAME, Project, Stack, Supply, Taken,
+    self as compose, Blank, BlankPlace, FILE_BYTES_MAX, Input, PROJECT_NAME, Project, Stack,
+    Supply, Taken,
 };
 use shoal_wire::v1::stack::{BASIS, StackBasis};
 use shoal_wire::v1::variables::{StackVariables, TakenVariables};
@@ -43,6 +44,8 @@ pub(super) struct Loaded {
     pub(super) note_for_failure: Option<String>,
     /// Whether a deployer has set one of the stored variables.
     pub(super) has_deployers_values: bool,
+    /// Where variables are not set. Secrets are among them only if the cluster has them.
+    pub(super) blanks: Vec<Blank>,
 }
 
 /// Reads the files as the stack `name`.
@@ -62,7 +65,9 @@ pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> R
             (loaded, taken) = load(choice)?;
         }
     }
-    for note in variables::notes(&loaded.stack, &stored, &taken) {
+    variables::confirm_lost(&taken, args)?;
+    let is_detailed = args.wait.plan || args.verbose;
+    for note in variables::notes(&loaded.stack, &stored, &taken, is_detailed) {
         if args.wait.plan {
             print(&format!("{note}\n"))?;
         } else if !args.wait.quiet {
@@ -70,7 +75,12 @@ pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> R
         }
     }
     let note_for_failure = variables::note_for_failure(&stored, &taken);
-    Ok(Loaded { variables: Some(taken.request), note_for_failure, ..loaded })
+    let mut blanks = taken.blanks;
+    blanks.retain(|blank| match &blank.place {
+        BlankPlace::Service(..) => true,
+        BlankPlace::Secret { name, .. } => stored.secrets.contains(name),
+    });
+    Ok(Loaded { variables: Some(taken.request), note_for_failure, blanks, ..loaded })
 }
 
 /// From here on, the output has no values of variables, unless the user has asked for them.
@@ -128,6 +138,7 @@ fn load(
             paths,
             variables: None,
             note_for_failure: None,
+            blanks: Vec::new(),
             has_deployers_values: stored.variables.iter().any(|it| it.by_deployer),
         },
         taken,
@@ -266,6 +277,7 @@ fn input<'a>(
         dir: std::env::current_dir().map_err(CliError::io("find the working directory"))?,
         files: &flags.compose_file,
         env_files: &flags.env_file,
+        target_env_files: &flags.target_env_files,
         profiles: &flags.profile,
         variables: variables.collect(),
         interpolate: true,

@@ -120,7 +120,7 @@ mod tests {
         image.clone_into(&mut spec.task_template.container_spec.image);
         let build = is_built.then(|| Build { tags: vec![image.to_owned()], ..Build::default() });
         let (name, place, dependencies) = Default::default();
-        Service { name, place, spec, dependencies, build, pull: None }
+        Service { name, place, spec, dependencies, build, pull: None, is_built: false }
     }
 
     #[test]

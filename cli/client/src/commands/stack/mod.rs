@@ -3,13 +3,17 @@
 
 mod allowances;
 mod base_images;
+mod blanks;
 mod board;
 mod build_log;
 mod builds;
+mod commits;
+mod consent;
 mod decision;
 mod deploy;
 mod discovery;
 mod edit;
+mod env_files;
 mod existing_data;
 mod exposure;
 mod files;
@@ -26,6 +30,7 @@ mod readiness;
 mod release;
 mod remove;
 mod rights;
+mod route_check;
 mod sources;
 mod summary;
 mod updates;

@@ -145,8 +145,7 @@ fn next_steps(stack: &str, status: &StackStatus) -> String {
     if let Some(good) = good.filter(|_| !ahead.is_empty()) {
         let prune = if ahead.iter().all(|service| service.existed) { "" } else { "--prune " };
         text += &format!(
-            "Or go back to version {} with `shoal stack rollback {prune}{stack}`. A service with data \
-             needs `--include SERVICE`.\n",
+            "Or go back to version {} with `shoal stack rollback {prune}{stack}`.\n",
             good.version
         );
     }

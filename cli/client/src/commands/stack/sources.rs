@@ -1,6 +1,6 @@
 //! What an image is built from, as one digest that is the same in every checkout of a commit.
 
-use super::exposure;
+use super::exposure::{self, EnvFiles, Exposure};
 use super::files::Loaded;
 use super::images::arguments;
 use crate::args::build::BuildArgs;
@@ -19,7 +19,12 @@ use std::collections::BTreeSet;
 #[derive(Default)]
 pub(super) struct Sources {
     pub(super) filter: Option<ContextFilter>,
-    /// What the user is told if the build runs.
+    /// The secrets and env files that the build does not get.
+    pub(super) private: Vec<std::path::PathBuf>,
+    pub(super) env_files: EnvFiles,
+    /// What the user is told whenever the build runs.
+    pub(super) warnings: Vec<String>,
+    /// What the user is told in a plan and in a first deployment.
     pub(super) notes: Vec<String>,
     /// `None` if the build has to run each time.
     pub(super) digest: Option<Digest>,
@@ -32,14 +37,15 @@ impl Sources {
     pub(super) fn of(build: &Build, planned: &BTreeSet<String>, loaded: &Loaded) -> Self {
         let args = arguments(build);
         let Ok(context) = LocalContext::open(&args) else { return Self::default() };
-        let (filter, notes) = exposure::filter(&context, loaded);
+        let Exposure { filter, private, env_files, warnings, notes } =
+            exposure::filter(&context, loaded);
         let dockerfile = String::from_utf8_lossy(&context.dockerfile).to_lowercase();
         let lines =
             dockerfile.lines().filter(|line| line.contains("from") || line.contains("arg "));
         let values = build.args.values().chain(build.contexts.values()).map(String::as_str);
         let references = Vec::from_iter(lines.chain(values)).join("\n");
         let digest = digest(build, planned, &filter, &loaded.stack.name);
-        Self { filter: Some(filter), notes, digest, references }
+        Self { filter: Some(filter), private, env_files, warnings, notes, digest, references }
     }
 
     /// Stands for the fact that `image`, a name with a digest, was built from these sources.

@@ -1,12 +1,13 @@
 //! The last lines of a deployment that has completed: which version runs now, and at which
 //! addresses.
 
+use super::route_check::{self, Baseline, Broken};
 use super::{objects, previews, release, watch};
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::explain::harmless;
 use crate::commands::print;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::render::human;
 use shoal_model::Timestamp;
 use shoal_model::error::escaped;
@@ -14,11 +15,11 @@ use shoal_model::quote::with_quote;
 use shoal_wire::docker::route::RouteTls;
 use shoal_wire::docker::service::Service;
 use shoal_wire::v1::route::{ROUTES, RouteStatus, RoutesQuery};
-use shoal_wire::v1::stack::{Deployed, DeploymentState, StackStatus};
+use shoal_wire::v1::stack::{Deployed, DeploymentFailure, DeploymentState, FAIL, StackStatus};
 use shoal_wire::v1::status::{Condition, STATUS, SubjectKind};
 
 /// The kinds of conditions which say that a service does not run as it should.
-const OUTAGES: [&str; 2] = ["replicas_missing", "crash_loop"];
+const OUTAGES: [&str; 3] = ["replicas_missing", "crash_loop", "port_taken"];
 /// The kinds of conditions that a release can cause without being rolled back.
 const FAILING_REQUESTS: [&str; 3] = ["path_failing", "route_failing", "route_unanswered"];
 
@@ -41,25 +42,45 @@ impl Outcome {
     }
 }
 
-/// Prints the lines, if the deployment has completed. It has succeeded by then, so a question that
-/// fails only shortens them.
+/// Checks the routes against those `before`, and prints the lines, if the deployment has completed.
+/// A question that fails only shortens them.
+///
+/// # Errors
+/// The deployment has broken a route.
 pub(super) async fn show(
     client: &Client,
     stack: &str,
     outcome: &Outcome,
+    before: &Baseline,
     flags: &WaitFlags,
 ) -> Result<()> {
-    if flags.plan || flags.quiet || objects::detaches(flags.detach) {
+    if flags.plan || objects::detaches(flags.detach) {
         return Ok(());
     }
-    let (status, services, routes, health) = tokio::join!(
+    let (status, probes, services, routes, health) = tokio::join!(
         watch::status(client, stack),
+        route_check::probe(client, stack),
         objects::services(client, stack),
         client.v1(&ROUTES, &[]).query(&RoutesQuery::default()).send(),
         client.v1(&STATUS, &[]).send(),
     );
     let status = status.unwrap_or_default();
     let Some(heading) = heading(stack, &status, outcome) else { return Ok(()) };
+    let broken = route_check::broken(client, stack, before, probes).await;
+    if broken.iter().any(|route| route.is_new) {
+        let reason = Vec::from_iter(broken.iter().map(|route| format!("it has broken {route}")));
+        let deployment_id = outcome.deployment_id.clone();
+        let failure = DeploymentFailure { deployment_id, reason: reason.join("; ") };
+        // Below feature level 11 the cluster can't store this, and the command fails all the same.
+        drop(client.v1(&FAIL, &[stack]).body(&failure).send().await);
+        return Err(CliError::NotConverged(broken_routes(stack, &status, &heading, &broken)));
+    }
+    for route in &broken {
+        objects::warn(format!("this deployment has not repaired {route}"));
+    }
+    if flags.quiet {
+        return Ok(());
+    }
     let services = services.unwrap_or_default();
     let stopped = services.iter().filter(|service| is_scaled_to_zero(service)).map(|service| {
         let name = &service.spec.name;
@@ -77,8 +98,31 @@ pub(super) async fn show(
     let conditions = health.map(|health| health.conditions).unwrap_or_default();
     let all = Vec::from_iter(services.iter().map(|service| service.spec.name.clone()));
     let began = status.versions.last().and_then(|version| human::parse(&version.created_at));
+    // A condition about requests outlasts the deployment that repairs the site, and may only begin
+    // while that runs.
+    let all = if matches!(before, Baseline::Irrelevant) { Vec::new() } else { all };
     outages(&conditions, (&all, began), &outcome.unchanged_services).iter().for_each(objects::warn);
     Ok(())
+}
+
+/// The error of a deployment that has completed, and has left routes broken.
+fn broken_routes(stack: &str, status: &StackStatus, heading: &str, broken: &[Broken]) -> String {
+    let routes: String = broken.iter().map(|route| format!("\n  {route}")).collect();
+    let service = broken.first().map(|route| route.probe.service.as_str()).unwrap_or_default();
+    let mut earlier = status.versions.iter().rev().skip(1);
+    let is_rollback = status.versions.last().is_some_and(|version| version.restores.is_some());
+    let way_back = match earlier.any(|version| version.state == DeploymentState::Completed) {
+        _ if is_rollback => " A rollback undoes no migration.".to_owned(),
+        true => {
+            format!(" Or go back with `shoal stack rollback {stack}`, which undoes no migration.")
+        }
+        false => String::new(),
+    };
+    format!(
+        "the deployment has ended, but its site does not work:{routes}\n{heading}\nNext: find the \
+         cause with `shoal svc logs {service}`, and deploy again.{way_back}\nA program that needs \
+         longer to start needs `x-readiness`. If the response is intended, write `x-judge: off`."
+    )
 }
 
 /// What ails the services that the deployment has not changed, and so may not have waited for, and

@@ -1,7 +1,8 @@
 //! What a deployment asks and says about the stack's variables. It only ever names them.
 
+use super::consent;
 use super::objects::warn;
-use crate::args::stack::VariableChoice;
+use crate::args::stack::{DeployArgs, VariableChoice};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use shoal_compose::{Stack, Taken};
@@ -72,8 +73,34 @@ async fn differences(
     Ok(lines.collect())
 }
 
-/// Says what the deployment takes from the cluster, and what it changes there.
-pub(super) fn notes(stack: &Stack, stored: &StackVariables, taken: &Taken) -> Vec<String> {
+/// Goes on only with the user's consent if a target's file lacks variables that its services have
+/// had from `.env`.
+pub(super) fn confirm_lost(taken: &Taken, args: &DeployArgs) -> Result<()> {
+    if taken.lost.is_empty() {
+        return Ok(());
+    }
+    let files = args.files.target_env_files.iter().filter_map(|path| path.file_name());
+    let files = Vec::from_iter(files.map(|name| name.to_string_lossy())).join(" or ");
+    let text = format!(
+        "the services get {files} in place of .env, and so would lose {}",
+        listed(&taken.lost)
+    );
+    if args.wait.plan || args.variables == Some(VariableChoice::Local) {
+        warn(text);
+        return Ok(());
+    }
+    let advice = format!("Add them to {files}. To deploy without them, add `--variables local`.");
+    consent::ask(&text, &advice)
+}
+
+/// Says what the deployment changes in the cluster. `is_detailed`: also what it takes from there,
+/// which is the same each time.
+pub(super) fn notes(
+    stack: &Stack,
+    stored: &StackVariables,
+    taken: &Taken,
+    is_detailed: bool,
+) -> Vec<String> {
     let request = &taken.request;
     let changed = changed(stored.current.as_deref().unwrap_or_default(), &request.fillings);
     let kept =
@@ -90,11 +117,19 @@ pub(super) fn notes(stack: &Stack, stored: &StackVariables, taken: &Taken) -> Ve
         ("Variables to store", listed(request.values.iter().map(|variable| &variable.key.name))),
         ("Stored variables to remove", listed(request.removed.iter().map(|key| &key.name))),
     ];
-    let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
+    let lists = lists.into_iter().skip(if is_detailed { 0 } else { 2 });
+    let lists = lists.filter(|(_, names)| !names.is_empty());
     let mut notes: Vec<_> = lists.map(|(what, names)| format!("{what}: {names}")).collect();
     let is_first = (stored.variables.is_empty() && !request.values.is_empty())
         || taken.local_secrets.iter().any(|secret| !stored.secrets.contains(&secret.name));
-    notes.extend(is_first.then(|| what_to_keep(stack)));
+    notes.extend(is_first.then(|| what_to_keep(stack, !taken.has_local_name)));
+    notes.extend(taken.has_local_name.then(|| {
+        format!(
+            "NOTE: only COMPOSE_PROJECT_NAME in a file outside of git names this stack, so a fresh \
+             clone would deploy a second one, with empty volumes. Add `name: {}` to the Compose file",
+            stack.name
+        )
+    }));
     notes
 }
 
@@ -121,12 +156,13 @@ pub(super) fn changed(old: &[Filling], new: &[Filling]) -> String {
     listed(differing.map(|(key, _)| &key.name))
 }
 
-fn what_to_keep(stack: &Stack) -> String {
-    let mut text =
-        "The cluster keeps these variables and secrets, so a fresh clone deploys without \
-        their files. Keep a copy outside of the cluster too, such as in a password manager: it \
-        never gives a secret back, and they are lost with it."
-            .to_owned();
+fn what_to_keep(stack: &Stack, clone_finds_stack: bool) -> String {
+    let gain =
+        if clone_finds_stack { ", so a fresh clone deploys without their files" } else { "" };
+    let mut text = format!(
+        "The cluster keeps these variables and secrets{gain}. Keep a copy outside of the cluster \
+         too, such as in a password manager: it never gives a secret back, and they are lost with it."
+    );
     let policies = stack.services.iter().flat_map(|service| service.spec.shoal.volumes.values());
     let backups = listed(policies.filter_map(|policy| policy.backup.as_ref()?.secret.as_ref()));
     if !backups.is_empty() {

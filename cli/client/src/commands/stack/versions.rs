@@ -1,9 +1,10 @@
 //! `stack history`, `stack build-log`, `stack diff`, `stack rollback` and `stack wait`.
 
-use super::{outcome, release, summary, variables, watch};
+use super::route_check::Baseline;
+use super::{consent, outcome, release, summary, variables, watch};
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
-use crate::commands::{env, print};
+use crate::commands::{env, print, prune};
 use crate::error::{CliError, Result};
 use crate::local_time;
 use crate::masking::{self, Mask};
@@ -15,8 +16,8 @@ use shoal_model::Timestamp;
 use shoal_model::error::escaped;
 use shoal_wire::v1::identity::Role;
 use shoal_wire::v1::stack::{
-    BUILD_LOG, CONTENT, ContentQuery, Deployed, ROLL_BACK, RollbackRequest, StackContent,
-    StackStatus, StackVersion, Stage,
+    BUILD_LOG, CONTENT, ContentQuery, Deployed, DeploymentState, ROLL_BACK, RollbackRequest,
+    SparedService, StackContent, StackStatus, StackVersion, Stage,
 };
 use similar::TextDiff;
 use std::time::Duration;
@@ -165,7 +166,7 @@ fn without_values(mut content: StackContent, mut mask: Mask) -> String {
         content.file = mask.template(&content.template);
     }
     content.images.values().for_each(|image| mask.spare(image));
-    mask.text(&as_text(content))
+    mask.foreign(&as_text(content))
 }
 
 /// The number of a version, with its release if the version is among `versions`.
@@ -216,18 +217,57 @@ pub(super) async fn roll_back(
     include: Vec<String>,
     flags: &WaitFlags,
 ) -> Result<()> {
-    let request = RollbackRequest { to, restore_secrets, include, options: watch::options(flags)? };
+    let mut request =
+        RollbackRequest { to, restore_secrets, include, options: watch::options(flags)? };
     let (status, mask) = tokio::join!(watch::status(client, stack), env::mask(client, stack));
     masking::install((!flags.show_values).then_some(mask));
     let versions = status?.versions;
+    let is_asked = !flags.plan && consent::can_ask();
+    if is_asked {
+        choose_services(client, stack, &mut request).await?;
+    }
     let deployed = client.v1(&ROLL_BACK, &[stack]).body(&request).send().await?;
+    let left = deployed.spared.iter().filter(|_| !flags.plan && !is_asked);
+    let left: String = left.map(|it| format!("\n  {}: {}", it.name, it.reason)).collect();
     if let Some(number) = deployed.restores {
         let verb = if flags.plan { "This would roll back" } else { "Rolling back" };
         print(&format!("{verb} stack {stack} to {}\n", title(&versions, number)))?;
     }
     let outcome = summary::Outcome::of(&deployed, versions.last().map(|version| version.version));
     watch::report(client, stack, deployed, flags).await?;
-    summary::show(client, stack, &outcome, flags).await
+    let checked = summary::show(client, stack, &outcome, &Baseline::Irrelevant, flags).await;
+    if left.is_empty() {
+        return checked;
+    }
+    let broken = checked.err().and_then(|error| error.text()).map(|text| text + "\n");
+    Err(CliError::NotConverged(format!(
+        "{}the rollback is not complete, because these services stay as they are:{left}\nTo take \
+         one back to the same version, repeat the command with `--include SERVICE`.",
+        broken.unwrap_or_default()
+    )))
+}
+
+/// Asks about each service with data that the rollback would leave as it is.
+async fn choose_services(
+    client: &Client,
+    stack: &str,
+    request: &mut RollbackRequest,
+) -> Result<()> {
+    let mut plan = request.clone();
+    plan.options.plan = true;
+    // An error comes again with the rollback itself.
+    let planned = client.v1(&ROLL_BACK, &[stack]).body(&plan).send().await.unwrap_or_default();
+    let Some(number) = planned.restores.filter(|_| !planned.spared.is_empty()) else {
+        return Ok(());
+    };
+    request.to = Some(number);
+    for SparedService { name, reason } in planned.spared {
+        eprintln!("Version {number} may not understand the data of {name}: {reason}.");
+        if prune::agrees(&format!("Roll {name} back too?"))? {
+            request.include.push(name);
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()> {
@@ -239,5 +279,11 @@ pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()
     let settled = status.services.into_iter().filter(|service| service.stage != Stage::Waiting);
     let unchanged = settled.map(|service| service.name).collect();
     let deployed = Deployed { deployment_id, unchanged, ..Deployed::default() };
-    watch::follow(client, stack, &deployed, false, quiet).await
+    watch::follow(client, stack, &deployed, false, quiet).await?;
+    let status = watch::status(client, stack).await.unwrap_or_default();
+    let is_completed = |version: &&StackVersion| version.state == DeploymentState::Completed;
+    if let Some(version) = status.versions.last().filter(is_completed).filter(|_| !quiet) {
+        eprintln!("Stack {stack} runs {}", title(&status.versions, version.version));
+    }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! Shows a deployment while the leader carries it out. Nothing here affects it.
 
-use super::board::Board;
+use super::board::{self, Board};
 use super::objects::{self, warn};
 use super::updates::Updates;
 use super::{outcome, previews};
@@ -20,10 +20,10 @@ use shoal_wire::v1::plan::Plan;
 use shoal_wire::v1::progress::Phase;
 use shoal_wire::v1::stack::{
     ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, RunningVersion, STATUS,
-    ServiceNotes, ServiceStatus, StackStatus, StackUpdate, Stage,
+    ServiceNotes, ServiceStatus, StackStatus, StackUpdate, StackVersion, Stage,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub(super) fn options(flags: &WaitFlags) -> Result<DeployOptions> {
     let timeout = flags.timeout.as_deref().map(|text| parse::duration("--timeout", text));
@@ -51,16 +51,27 @@ pub(super) async fn report(
     flags: &WaitFlags,
 ) -> Result<()> {
     deployed.warnings.iter().for_each(warn);
-    print(&deployed.changes.iter().map(|change| describe(change, flags.plan)).collect::<String>())?;
+    let detach = objects::detaches(flags.detach);
+    let announced = deployed.changes.iter().filter(|_| flags.plan || detach);
+    print(&announced.map(|change| describe(change, flags.plan)).collect::<String>())?;
+    if !deployed.orphans.is_empty() && !flags.quiet {
+        let command = if deployed.restores.is_some() { "A rollback" } else { "A deployment" };
+        eprintln!(
+            "NOTE: services that this version does not have keep running: {}. {} with --prune \
+             removes them",
+            deployed.orphans.join(", "),
+            command
+        );
+    }
     deployed.restored_volumes.iter().try_for_each(|line| print(&format!("{line}\n")))?;
     if flags.plan || (deployed.version == 1 && !flags.quiet) {
         deployed.together.iter().try_for_each(|line| print(&format!("{line}\n")))?;
     }
     if flags.plan {
         print(&previews::plan(stack, &deployed).unwrap_or_default())?;
-        return plan::report(&Plan { services: deployed.services, warnings: Vec::new() });
+        let plan = Plan { services: deployed.services, warnings: Vec::new() };
+        return plan::report(plan, flags.show_values);
     }
-    let detach = objects::detaches(flags.detach);
     follow(client, stack, &deployed, detach, flags.quiet).await
 }
 
@@ -96,6 +107,8 @@ pub(super) async fn follow(
         client,
         stack,
         unchanged,
+        began: Instant::now(),
+        changes: if detach { &[] } else { &deployed.changes },
         detach,
         quiet,
         board,
@@ -114,11 +127,15 @@ struct Watcher<'a> {
     /// The services that the deployment leaves as they are, or had released before the watching
     /// began. They are mentioned only if they are in trouble.
     unchanged: &'a [String],
+    began: Instant,
+    /// The changes of networks, secrets and configs that were not printed yet.
+    changes: &'a [ObjectChange],
     detach: bool,
     quiet: bool,
     board: Board,
-    /// The released services by name, each with its last stage and what was said about it.
-    seen: BTreeMap<String, (Stage, Reasons)>,
+    /// The released services by name, each with its last stage, what was said about it, and the
+    /// time of its release.
+    seen: BTreeMap<String, (Stage, Reasons, Instant)>,
     /// The services that have converged, but whose images may still be on one node only.
     copies: BTreeMap<String, CopyWait>,
     /// The services of which the user was told that they have become jobs.
@@ -195,9 +212,6 @@ impl Watcher<'_> {
         if let Some(text) = outcome::of_failure(self.stack, status) {
             return Err(CliError::NotConverged(text));
         }
-        if !self.detach && !self.quiet {
-            eprintln!("verify: Stack {} converged", self.stack);
-        }
         Ok(())
     }
 
@@ -206,6 +220,14 @@ impl Watcher<'_> {
         status: &StackStatus,
         notes: &BTreeMap<String, ServiceNotes>,
     ) -> Result<()> {
+        let is_preparing = |version: &StackVersion| version.state == DeploymentState::Preparing;
+        if status.error.is_none() && !status.versions.last().is_some_and(is_preparing) {
+            for ObjectChange { kind, name, action, .. } in std::mem::take(&mut self.changes) {
+                let verb = if *action == ChangeAction::Create { "Created" } else { "Updated" };
+                self.board.clear();
+                print(&board::step(&format!("{verb} {kind} {name}"), self.began.elapsed()))?;
+            }
+        }
         let released =
             |status: &&ServiceStatus| !matches!(status.stage, Stage::Waiting | Stage::Skipped);
         for service in status.services.iter().filter(released) {
@@ -216,20 +238,22 @@ impl Watcher<'_> {
             status.services.iter().any(|service| service.name == *name && is_in_force(service))
         });
         for service in &status.services {
-            self.follow_copy(&service.name, notes.get(&service.name)).await;
+            self.follow_copy(service, notes.get(&service.name)).await?;
         }
         for object in status.pruned.iter().skip(self.pruned) {
             self.board.clear();
             print(&format!("Removing {object}\n"))?;
         }
         self.pruned = status.pruned.len();
-        // Services that are still on their way come first: the terminal may have no room for all.
+        // A service that has converged has its line above the board.
         let mut rows: Vec<_> = status.services.iter().filter(|_| self.board.is_live).collect();
-        rows.retain(|row| row.stage != Stage::Converged || !self.unchanged.contains(&row.name));
-        rows.sort_by_key(|service| service.stage == Stage::Converged);
-        let rows = rows
-            .iter()
-            .map(|row| vec![row.name.clone(), row.status.replace(char::is_control, " ")]);
+        rows.retain(|row| row.stage != Stage::Converged || self.copies.contains_key(&row.name));
+        let rows = rows.iter().map(|row| {
+            let time =
+                self.seen.get(&row.name).map(|seen| format!(" ({}s)", seen.2.elapsed().as_secs()));
+            let status = row.status.replace(char::is_control, " ") + &time.unwrap_or_default();
+            vec![row.name.clone(), status]
+        });
         self.board.draw(&list::aligned(rows.collect(), 0));
         Ok(())
     }
@@ -243,7 +267,7 @@ impl Watcher<'_> {
         let name = &service.name;
         let id = service.id.as_deref().unwrap_or_default();
         let is_changed = !self.unchanged.contains(name);
-        if is_changed && !self.seen.contains_key(name) {
+        if self.detach && is_changed && !self.seen.contains_key(name) {
             self.board.clear();
             let verb = if service.existed { "Updating" } else { "Creating" };
             print(&format!("{verb} service {name}\n"))?;
@@ -256,8 +280,8 @@ impl Watcher<'_> {
                  `restart: always`\n"
             ))?;
         }
-        let first = || (Stage::Released, Reasons::patient());
-        let (stage, reasons) = self.seen.entry(name.clone()).or_insert_with(first);
+        let first = || (Stage::Released, Reasons::patient(), Instant::now());
+        let (stage, reasons, _) = self.seen.entry(name.clone()).or_insert_with(first);
         if self.detach || std::mem::replace(stage, service.stage) != Stage::Released {
             return Ok(());
         }
@@ -283,28 +307,32 @@ impl Watcher<'_> {
             }
         }
         if is_in_force(service) {
-            self.copies.insert(name.clone(), CopyWait::new(self.is_silent_about(name)));
+            self.copies.insert(name.clone(), CopyWait::patient(self.quiet || self.board.is_live));
         }
         Ok(())
     }
 
-    /// Calls a service converged once the wait for its second copy is over.
-    async fn follow_copy(&mut self, name: &str, notes: Option<&ServiceNotes>) {
-        let Some(wait) = self.copies.get_mut(name) else { return };
+    /// Prints the line of a service once the wait for its second copy is over.
+    async fn follow_copy(
+        &mut self,
+        service: &ServiceStatus,
+        notes: Option<&ServiceNotes>,
+    ) -> Result<()> {
+        let name = &service.name;
+        let Some(wait) = self.copies.get_mut(name) else { return Ok(()) };
         let copy = match notes.and_then(|notes| notes.second_copy.clone()) {
             Some(copy) => copy,
             None => spread::second_copy(self.client, name).await,
         };
-        if wait.is_over(name, copy, || self.board.clear()) {
-            self.copies.remove(name);
-            if !self.is_silent_about(name) {
-                eprintln!("verify: Service {name} converged");
-            }
+        if !wait.is_over(name, copy, || self.board.clear()) {
+            return Ok(());
         }
-    }
-
-    fn is_silent_about(&self, name: &str) -> bool {
-        self.quiet || self.board.is_live || self.unchanged.iter().any(|unchanged| unchanged == name)
+        self.copies.remove(name);
+        let seen = self.seen.get(name).filter(|_| !self.unchanged.contains(name));
+        let Some((_, _, released_at)) = seen else { return Ok(()) };
+        let verb = if service.existed { "Updated" } else { "Created" };
+        self.board.clear();
+        print(&board::step(&format!("{verb} service {name}"), released_at.elapsed()))
     }
 }
 

@@ -3,18 +3,17 @@
 use crate::commands::prune;
 use crate::error::{CliError, Result};
 use shoal_compose::Stack;
-use std::io::IsTerminal as _;
 
 /// Puts the answers into the specs, where the stack remembers them. Without a terminal nobody is
 /// asked, and the leader's refusal names the key that answers.
 pub(super) fn confirm(stack: &mut Stack) -> Result<()> {
-    if !std::io::stdin().is_terminal() {
+    if !super::consent::can_ask() {
         return Ok(());
     }
     for (volume, service) in stack.unconfirmed_volumes() {
         eprintln!(
             "The replicas of {service} will all write the one volume {volume}. That suits uploads, \
-             but destroys a database."
+             but destroys a database. They then all run on one node, and stop when it fails."
         );
         if !prune::confirm()? {
             return Err(CliError::Refused(format!(

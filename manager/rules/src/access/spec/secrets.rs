@@ -3,6 +3,7 @@
 
 use super::check::Check;
 use crate::allowance::{has_lent_keys, lends};
+use crate::backup_keys::is_reserved;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::certificate::SECRET_LABEL;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
@@ -83,7 +84,8 @@ impl Check<'_> {
         }
         let own = self.state.secret_by_name(kind, name).filter(|it| self.is_own(it.stack()));
         let is_lent = kind == SecretKind::Secret && self.allowed.iter().any(|it| lends(it, name));
-        if is_lent || own.is_some_and(|own| self.is_copy_of_lent(own)) {
+        let is_key = |own: &Secret| self.is_copy_of_lent(own) || is_reserved(self.state, own);
+        if is_lent || own.is_some_and(is_key) {
             self.refuse(field, format_args!("secret `{name}` opens backups, so no task gets it"));
         } else {
             let problem = format!("{kind} `{name}` is not the stack's to use");
@@ -144,6 +146,7 @@ impl Check<'_> {
                     secret.spec.labels.contains_key(SECRET_LABEL)
                         || state.floating_secret_user(secret).is_some()
                         || self.is_copy_of_lent(secret)
+                        || is_reserved(state, secret)
                 };
                 backup.is_some_and(|policy| policy.repository.secret == name)
                     || self.is_lent(name)

@@ -14,7 +14,8 @@ impl Check<'_> {
                 Content::Network(network) => self.stack_network(network),
                 Content::Secret(secret) => self.stack_secret(secret),
                 Content::Service(service) => {
-                    let StackService { spec, dependencies, keeps_replicas: _ } = &**service;
+                    let StackService { spec, dependencies, keeps_replicas: _, is_built: _ } =
+                        &**service;
                     // The commit refuses a dependency that is not a service of the same version.
                     let (None
                     | Some(Dependency { service: _, condition: _, required: _, restart: _ })) =

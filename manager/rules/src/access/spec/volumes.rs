@@ -153,7 +153,9 @@ impl Check<'_> {
         if let Err(why) = RepositoryLocation::parse(location) {
             return self.refuse("Backup.To", why);
         }
-        let can_read = self.may_use_secret(SecretKind::Secret, secret);
+        // Keys that the stack has for this location may open it for another volume too.
+        let can_read = self.may_use_secret(SecretKind::Secret, secret)
+            || crate::backup_keys::repositories(self.state, self.stack).contains(&repository);
         // With a password of its own, a deployer could create the repository that an admin lends.
         let is_allowed = self.allowed.iter().any(|entry| {
             matches!(entry, Allowed::Backup { location: allowed, secret: lent }

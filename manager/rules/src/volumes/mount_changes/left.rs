@@ -1,5 +1,6 @@
 //! Finds the data that a new spec no longer mounts, and describes it.
 
+use crate::database::serves_volume;
 use crate::path_reports::PathAnswers;
 use crate::volumes::anonymous;
 use shoal_model::error::escaped;
@@ -99,6 +100,49 @@ pub(super) fn in_stack<'a>(
         }
     }
     all
+}
+
+/// The volumes that `spec` still mounts, but in which it would look for its files in another
+/// directory: by a new `subpath`, or for a database by a new target or `PGDATA`. A new command may
+/// lead a server back to its files.
+pub(super) fn moved<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<LeftData<'a>> {
+    let Some(old) = state.service_by_name(&spec.name).map(|it| &it.spec) else { return Vec::new() };
+    let pgdata = |spec: &'a ServiceSpec| {
+        spec.task.container.env.iter().find_map(|line| line.strip_prefix("PGDATA="))
+    };
+    let written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
+    let moved = written.filter_map(|mount| {
+        let source = DataSource::of(mount).filter(|source| source.is_in(spec))?;
+        let DataSource::Volume { name, .. } = source else { return None };
+        let target = mount.target.as_str();
+        let is_moved = if serves_volume(old, name) {
+            let [before, after] =
+                [old, spec].map(|it| directory_in(it, name, pgdata(it).unwrap_or(target)));
+            before != after && old.task.container.args == spec.task.container.args
+        } else {
+            let before = Path::new(&mount.options.subpath);
+            directory_in(spec, name, target).is_some_and(|after| after != before)
+        };
+        let nodes = holders(state, name);
+        (is_moved && !nodes.is_empty()).then_some(LeftData {
+            spec,
+            source,
+            target,
+            successor: None,
+            nodes,
+        })
+    });
+    moved.collect()
+}
+
+/// The directory of the volume that the tasks of `spec` see at `path`.
+fn directory_in(spec: &ServiceSpec, volume: &str, path: &str) -> Option<PathBuf> {
+    let mounts = spec.task.container.mounts.iter();
+    let own =
+        mounts.filter(|it| matches!(&it.kind, MountKind::Volume { name, .. } if name == volume));
+    let above = own.filter_map(|it| Some((it, Path::new(path).strip_prefix(&it.target).ok()?)));
+    let (mount, rest) = above.min_by_key(|(_, rest)| rest.components().count())?;
+    Some(Path::new(&mount.options.subpath).join(rest))
 }
 
 /// The nodes that have a volume of this name, which may have placeholders.

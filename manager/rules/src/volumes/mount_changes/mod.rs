@@ -14,11 +14,13 @@ use left::{DataSource, LeftData, folder_of};
 use shoal_model::host_path::PathKind;
 use shoal_model::lifecycle::Lifecycle;
 use shoal_model::spec::{Mount, MountKind};
+use shoal_model::stack::{Loss, LossKind};
 use shoal_model::volume::DataSource as VolumeSource;
 use shoal_model::volume::sharing::is_local_driver;
 use shoal_model::{ServiceSpec, Timestamp, Volume};
 use shoal_store::State;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// Maximum number of paths that the nodes are asked about. The others may have data.
 const PATHS_MAX: usize = 200;
@@ -30,6 +32,8 @@ const ERRORS_MAX: usize = 20;
 pub struct MountChanges<'a> {
     state: &'a State,
     left: Vec<LeftData<'a>>,
+    /// The volumes that are still mounted, but whose files the service would no longer find.
+    moved: Vec<LeftData<'a>>,
     is_rollback: bool,
     deployed_at: Option<Timestamp>,
 }
@@ -44,7 +48,8 @@ impl<'a> MountChanges<'a> {
     ) -> Self {
         let left = specs.iter().flat_map(|spec| left::in_stack(state, stack, specs, spec));
         let deployed_at = state.stack_by_name(stack).map(|stack| stack.current.created_at);
-        Self { state, left: left.collect(), is_rollback, deployed_at }
+        let moved = specs.iter().flat_map(|spec| left::moved(state, spec)).collect();
+        Self { state, left: left.collect(), moved, is_rollback, deployed_at }
     }
 
     /// Adds the paths whose content decides.
@@ -75,13 +80,41 @@ impl<'a> MountChanges<'a> {
         )))
     }
 
+    /// As [`Self::check`], for a client that can ask its user. These also include each named volume
+    /// that a service would no longer have, as after a typing error or a new name.
+    pub fn losses(&self, unchanged: &[String], answers: &PathAnswers) -> Vec<Loss> {
+        let changed = self.left.iter().filter(|left| !unchanged.contains(&left.spec.name));
+        let lost = changed.filter(|left| self.is_lost(left, answers) || self.drops_volume(left));
+        let moved = self.moved.iter().filter(|left| !unchanged.contains(&left.spec.name));
+        let lost = lost.map(|left| (left, left.refusal(self.state, answers)));
+        let moved = moved.map(|left| {
+            let advice = "keep its target, its `subpath` and `PGDATA`, or move the files first";
+            (left, format!("{}: {advice}", left.loss(self.state, answers)))
+        });
+        let losses = lost.chain(moved).map(|(left, text)| Loss {
+            kind: LossKind::Data,
+            service: left.spec.name.clone(),
+            text,
+        });
+        losses.collect()
+    }
+
+    /// A service that has mounted both the volume and its successor has copied the data itself.
+    /// A volume at `/run` or `/tmp` has sockets and temporary files.
+    fn drops_volume(&self, left: &LeftData<'_>) -> bool {
+        matches!(left.source, DataSource::Volume { .. })
+            && !["/run", "/var/run", "/tmp"].iter().any(|it| Path::new(left.target).starts_with(it))
+            && !left.has_successor_already(self.state)
+            && left.successor.is_none_or(|new| !matches!(new.kind, MountKind::Bind { .. }))
+    }
+
     fn is_lost(&self, left: &LeftData<'_>, answers: &PathAnswers) -> bool {
         if left.nodes_with_data(answers).is_empty() {
             return false;
         }
         let Some(new) = left.successor else { return self.is_lost_without_successor(left) };
         match (left.source, &new.kind) {
-            // A new name is how a database gets a new volume for its next major version.
+            // Only a client that can ask is stopped by a volume's new name: see `losses`.
             (DataSource::Volume { is_folder: false, .. }, MountKind::Volume { .. })
                 if folder_of(new).is_none() =>
             {

@@ -234,6 +234,7 @@ fn stack_writes(stack: Stack) -> Vec<ControlRequest> {
         ask::AbortStack(name()).into(),
         ask::RemoveStack(name()).into(),
         ask::TearDownStack(name()).into(),
+        ask::FailDeployment { stack: name(), id: DeploymentId::MIN, reason: String::new() }.into(),
     ]
 }
 
@@ -309,6 +310,7 @@ pub(super) fn restore(stack: Stack) -> ask::RestoreVolumes {
 }
 
 pub(super) fn item(spec: ServiceSpec) -> Item {
-    let service = StackService { spec, keeps_replicas: false, dependencies: Vec::new() };
+    let service =
+        StackService { spec, keeps_replicas: false, dependencies: Vec::new(), is_built: false };
     Item { place: String::new(), content: Content::Service(Box::new(service)) }
 }

@@ -103,6 +103,8 @@ impl Stack {
             guessed_paths: Vec::new(),
             variables: None,
             spared: Vec::new(),
+            accepted_losses: None,
+            volume_sharers: Vec::new(),
         }
     }
 

@@ -278,6 +278,11 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
         "Service NAME no longer has a task that can't be killed.",
     ),
     (
+        Kind::ServiceOrphaned,
+        "Service NAME is no longer in the files of its stack.",
+        "Service NAME is no longer an orphan of its stack.",
+    ),
+    (
         Kind::RouteUnanswered,
         "No task of service NAME answers on the port of its route.",
         "The route of service NAME is no longer unanswered.",

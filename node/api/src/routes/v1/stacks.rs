@@ -6,6 +6,7 @@ use super::rollouts::write_plan;
 use crate::body::{BodyPath, Dialect, Typed};
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
+use crate::convert::mirror::Mirror as _;
 use crate::convert::{local_network, secret, service_spec, stack_out, variables};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
@@ -20,18 +21,20 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
+use shoal_model::access::Role;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{
-    AbortStack, DeployStack, GetProgress, GetStack, GetStackBasis, GetStackVersion,
-    ListLockedStacks, ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack,
-    StageStack, TearDownStack,
+    AbortStack, DeployStack, FailDeployment, GetProgress, GetStack, GetStackBasis, GetStackVersion,
+    ListLockedStacks, ListPreviews, ListRoutes, ListStacks, PromoteStack, RemoveStack,
+    RollBackStack, StageStack, TearDownStack,
 };
-use shoal_model::control::{Deployed, PlannedChange, ServiceView};
+use shoal_model::control::{Deployed, PlannedChange, ServiceView, SparedService};
 use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
+use shoal_model::route_probe::{self, ProbeRoutes};
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::spec::NodeNetwork;
 use shoal_model::stack::{
-    self, Condition, Content, Dependency, DeployOptions, Item, SecretData, StackNetwork,
+    self, Condition, Content, Dependency, DeployOptions, Item, Loss, SecretData, StackNetwork,
     StackSecret, StackService,
 };
 use shoal_model::volume::earlier::EarlierLists;
@@ -39,6 +42,9 @@ use shoal_model::{DeploymentId, Labels, NetworkId, NetworkSpec};
 use shoal_wire::v1::progress::{PROGRESS, Progress};
 use shoal_wire::v1::stack as wire;
 use std::collections::BTreeSet;
+
+/// The nodes that are asked for probes, one after the other, until one has a proxy.
+const PROBING_NODES_MAX: usize = 20;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -50,6 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&PROGRESS, ReadSensitive.viewer(), progress),
         v1(&wire::STATUS, ReadSensitive.viewer(), status),
         v1(&wire::BASIS, ReadSensitive.deployer(), basis),
+        v1(&wire::PROBE_ROUTES, Write.deployer(), probe_routes),
         v1(&wire::CONTENT, ReadSensitive.deployer(), content),
         // A build may print whatever it was given, such as a token in an argument, so reading its
         // log needs `Write`.
@@ -58,6 +65,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::ROLL_BACK, Write.deployer(), roll_back),
         v1(&wire::PROMOTE, Write.deployer(), promote),
         v1(&wire::ABORT, Write.deployer(), abort),
+        v1(&wire::FAIL, Write.deployer(), fail),
         v1(&wire::FORGET, Write.deployer(), forget),
     ]
 }
@@ -123,12 +131,52 @@ async fn forget(api: Api, call: V1<wire::ForgetQuery>) -> ApiResult<()> {
     }
 }
 
+async fn probe_routes(api: Api, call: V1) -> ApiResult<Vec<wire::RouteProbe>> {
+    api.caller.require_role(Role::Deployer, Some(&call.name))?;
+    let (services, mut routes, mut nodes) = tokio::try_join!(
+        cluster::services(&api),
+        ask(&api, ListRoutes { host: None }),
+        cluster::nodes(&api)
+    )?;
+    let own = services.iter().map(|view| &view.service);
+    let own = own.filter(|it| it.stack() == Some(&call.name) && !it.spec.ignores_requests);
+    let ids: BTreeSet<_> = own.map(|service| service.id).collect();
+    routes.retain(|it| ids.contains(&it.service_id) && it.spec.leads_to_tasks());
+    routes.retain(|route| route.ready_tasks > 0);
+    routes.truncate(route_probe::ROUTES_MAX);
+    let keys = routes.iter().map(|route| route.spec.key.clone()).collect();
+    let question = ProbeRoutes { id: rand::random(), routes: keys };
+    nodes.retain(|view| !routes.is_empty() && !view.node.is_down());
+    nodes.sort_by_key(|view| Some(view.node.id) != api.lifecycle.local().node_id);
+    for view in nodes.iter().take(PROBING_NODES_MAX) {
+        let Ok(Some(responses)) = api.nodes().ask(Some(view.node.id), &question).await else {
+            continue;
+        };
+        let probes = routes.into_iter().filter_map(|route| {
+            Some(wire::RouteProbe {
+                status: *responses.get(&route.spec.key)?,
+                route: route.spec.key.to_string(),
+                service: route.service_name,
+                port: route.spec.port,
+            })
+        });
+        return Ok(probes.collect());
+    }
+    Ok(Vec::new())
+}
+
 async fn promote(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, PromoteStack(call.name)).await
 }
 
 async fn abort(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, AbortStack(call.name)).await
+}
+
+async fn fail(api: Api, call: V1<(), wire::DeploymentFailure>) -> ApiResult<()> {
+    let wire::DeploymentFailure { deployment_id, reason } = call.body;
+    let id = deployment_id.parse().map_err(|err| ApiError::field("DeploymentID", err))?;
+    ask(&api, FailDeployment { stack: call.name, id, reason }).await
 }
 
 async fn roll_back(api: Api, call: V1<(), wire::RollbackRequest>) -> ApiResult<wire::Deployed> {
@@ -189,6 +237,10 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         warnings: Vec::new(),
     };
     let guessed_paths = body.guessed_paths.clone();
+    let accepted_losses = body
+        .accepted_losses
+        .take()
+        .map(|all| all.into_iter().map(|loss| (loss.kind.mirror(), loss.service)).collect());
     let (taken, items) = body.variables.take().map(variables::read).unzip();
     let mut items = items.unwrap_or_default();
     items.extend(reader.items(body).await?);
@@ -211,6 +263,8 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         guessed_paths,
         variables: taken.map(Box::new),
         spared: Vec::new(),
+        accepted_losses,
+        volume_sharers: Vec::new(),
     };
     let (id, deployed) = commit(&api, &pieces, request).await?;
     reader.warnings.extend(binds::warnings(&api, &deployed.binds).await);
@@ -278,6 +332,8 @@ fn answer(
         deployed.plans.into_iter().map(|plan| write_plan(plan, networks)).collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
     warnings.extend(deployed.warnings);
+    let loss = |Loss { kind, service, text }| wire::Loss { kind: kind.mirror(), service, text };
+    let spared = |SparedService { name, reason }| wire::SparedService { name, reason };
     wire::Deployed {
         version: deployed.number,
         deployment_id: id.to_string(),
@@ -288,6 +344,9 @@ fn answer(
         unchanged: deployed.unchanged,
         together: deployed.together,
         restored_volumes: deployed.restored_volumes,
+        losses: deployed.losses.into_iter().map(loss).collect(),
+        orphans: deployed.orphans,
+        spared: deployed.spared.into_iter().map(spared).collect(),
         expires_at: deployed.expires_at.map(|at| at.rfc3339()),
         earlier_expires_at: deployed.earlier_expires_at.map(|at| at.rfc3339()),
     }
@@ -378,7 +437,9 @@ impl Reader<'_> {
             restart: it.restart,
         });
         let dependencies = dependencies.collect();
-        Ok(Content::Service(Box::new(StackService { spec, keeps_replicas, dependencies })))
+        let is_built = service.built;
+        let service = StackService { spec, keeps_replicas, dependencies, is_built };
+        Ok(Content::Service(Box::new(service)))
     }
 
     fn warn(&mut self, place: &str, warnings: Vec<String>) {

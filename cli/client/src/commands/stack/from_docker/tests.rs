@@ -72,8 +72,15 @@ fn stack(volume: &str) -> Stack {
     let mount = Mount { kind: Some(MountType::Volume), source, target, ..Mount::default() };
     spec.task_template.container_spec.mounts.push(mount);
     let (place, dependencies) = Default::default();
-    let service =
-        Service { name: "db".to_owned(), place, spec, dependencies, build: None, pull: None };
+    let service = Service {
+        name: "db".to_owned(),
+        place,
+        spec,
+        dependencies,
+        build: None,
+        pull: None,
+        is_built: false,
+    };
     Stack { services: vec![service], ..Stack::default() }
 }
 

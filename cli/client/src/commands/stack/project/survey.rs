@@ -5,6 +5,7 @@ use crate::error::{CliError, Result};
 use crate::render::human;
 use shoal_compose::BoundPath;
 use shoal_model::project_files::{BYTES_MAX, ENTRIES_MAX, LEFT_OUT};
+use shoal_model::sqlite::HEADER as SQLITE_HEADER;
 use shoal_tree::local::Node;
 use shoal_tree::{Kind, TreeNode as _, fingerprint, path_of};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +34,6 @@ const DATABASE_FILES: [&str; 7] = [
     "appendonly.aof",
     "appendonly.aof.manifest",
 ];
-const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
 
 /// What is at a path. A database counts only if git does not track it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -50,6 +50,7 @@ fn in_network(id: NetworkId) -> Content {
         spec,
         keeps_replicas: false,
         dependencies: Vec::new(),
+        is_built: false,
     }))
 }
 

@@ -1,11 +1,9 @@
 //! Recognises the servers of well-known databases by the folders in which their images keep data.
 //! Two of them on the same files are never meant, whichever client asks.
 
-use super::data::Written;
 use shoal_model::ServiceSpec;
 use shoal_model::reference::split_tag;
 use shoal_model::spec::{Mount, MountKind};
-use std::path::Path;
 
 const DATA_FOLDERS: [&str; 7] = [
     "/var/lib/postgresql",
@@ -24,7 +22,7 @@ const SERVERS: [&str; 6] =
 
 /// A database on a volume or a path. Equal ones have the same files.
 #[derive(PartialEq, Eq)]
-pub(super) struct Database<'a> {
+pub(crate) struct Database<'a> {
     /// The last part of the image's name. A tool for backups has the server's mount, but another
     /// image or command.
     image: &'a str,
@@ -34,17 +32,18 @@ pub(super) struct Database<'a> {
 }
 
 impl<'a> Database<'a> {
-    /// The database that each task of the service would serve from `data`.
-    pub(super) fn of(spec: &'a ServiceSpec, data: Written<'_>) -> Option<Self> {
+    /// The database that each task of the service would serve from a mount that `is_meant` chooses.
+    pub(crate) fn of(spec: &'a ServiceSpec, is_meant: impl Fn(&Mount) -> bool) -> Option<Self> {
         let container = &spec.task.container;
         let image = split_tag(container.image.split('@').next()?).0.rsplit('/').next()?;
-        let program = container.command.iter().chain(&container.args).next();
+        let program = container.command.iter().chain(&container.args).find(|it| !it.is_empty());
         let is_server = spec.job.is_none()
             && program.is_none_or(|word| word.starts_with('-') || SERVERS.contains(&word.as_str()));
         let mount = container.mounts.iter().find(|mount| {
             let folder = mount.target.trim_end_matches('/');
             (DATA_FOLDERS.contains(&folder) || FOLDERS_OF_IMAGES.contains(&(image, folder)))
-                && writes(mount, data)
+                && !mount.read_only
+                && is_meant(mount)
         })?;
         let subpath = mount.options.subpath.as_str();
         let pgdata = container.env.iter().find_map(|it| it.strip_prefix("PGDATA=")).unwrap_or("");
@@ -53,13 +52,21 @@ impl<'a> Database<'a> {
     }
 }
 
-fn writes(mount: &Mount, data: Written<'_>) -> bool {
-    !mount.read_only
-        && match (&mount.kind, data) {
-            (MountKind::Volume { name, .. }, Written::Volume(own)) => name == own,
-            (MountKind::Bind { source, .. }, Written::Path(own)) => {
-                Path::new(source) == Path::new(own)
-            }
-            _ => false,
-        }
+/// Whether the service is a recognised database server. One with another command, such as Patroni
+/// or a wrapper script, counts too if it writes a directory that only databases use.
+pub fn is_database(spec: &ServiceSpec) -> bool {
+    let mut mounts = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
+    mounts.any(|mount| is_data_directory(&mount.target)) || Database::of(spec, |_| true).is_some()
+}
+
+/// Whether the service is a recognised database server whose files are in this volume.
+pub(crate) fn serves_volume(spec: &ServiceSpec, volume: &str) -> bool {
+    let is_meant =
+        |it: &Mount| matches!(&it.kind, MountKind::Volume { name, .. } if name == volume);
+    Database::of(spec, is_meant).is_some()
+}
+
+/// Whether only databases keep their files at this path of a container.
+pub fn is_data_directory(target: &str) -> bool {
+    DATA_FOLDERS.contains(&target.trim_end_matches('/'))
 }

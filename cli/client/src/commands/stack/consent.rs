@@ -1,0 +1,56 @@
+//! The one rule for destructive changes: they are shown, and need the user's consent. Without a
+//! terminal nothing is changed, and the error says how to give it.
+
+use super::objects::warn;
+use crate::args::stack::DeployArgs;
+use crate::commands::prune::confirm;
+use crate::error::{CliError, Result};
+use shoal_compose::Stack;
+use shoal_model::error::escaped;
+use shoal_wire::v1::stack::{Loss, LossKind};
+use std::io::IsTerminal as _;
+
+/// Whether the user can see a question and answer it.
+pub(super) fn can_ask() -> bool {
+    std::io::stdin().is_terminal()
+}
+
+/// Shows `text`, and asks whether to continue.
+///
+/// # Errors
+/// The user declines, or there is no terminal. That error ends with `advice`.
+pub(super) fn ask(text: &str, advice: &str) -> Result<()> {
+    if !can_ask() {
+        return Err(refusal(text, advice));
+    }
+    warn(text);
+    if confirm()? { Ok(()) } else { Err(CliError::refused("nothing was changed")) }
+}
+
+/// The error for a change that lacks the consent.
+pub(super) fn refusal(text: &str, advice: &str) -> CliError {
+    CliError::Refused(format!("{text}\nNothing was changed. {advice}"))
+}
+
+/// Gets the user's consent to the losses that the leader has found. `--prune` gives it for routes,
+/// unless the file has a key for routes that has no effect. A plan never asks.
+pub(super) fn accept(losses: &[Loss], stack: &Stack, args: &DeployArgs) -> Result<()> {
+    let mut labels = stack.services.iter().flat_map(|service| service.spec.labels.keys());
+    let has_typo = stack.has_ignored_routes || labels.any(|key| key.starts_with("shoal.rout"));
+    let is_pruned = |loss: &&Loss| loss.kind == LossKind::LastRoute && args.wait.prune && !has_typo;
+    let open: Vec<_> = losses.iter().filter(|loss| !is_pruned(loss)).collect();
+    if open.is_empty() {
+        return Ok(());
+    }
+    let for_route = match has_typo {
+        true => "Correct the key that has no effect, or remove it: --prune does not override that.",
+        false => "To take the route away, add --prune.",
+    };
+    let for_data =
+        "To start without that data, which stays where it is, add --ignore-existing-data.";
+    let advices = [(LossKind::LastRoute, for_route), (LossKind::Data, for_data)].into_iter();
+    let advices = advices.filter(|(kind, _)| open.iter().any(|loss| loss.kind == *kind));
+    let advice = Vec::from_iter(advices.map(|(_, text)| text)).join(" ");
+    let text = Vec::from_iter(open.iter().map(|loss| escaped(&loss.text))).join("\n");
+    if args.wait.plan { Err(refusal(&text, &advice)) } else { ask(&text, &advice) }
+}

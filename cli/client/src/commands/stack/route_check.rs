@@ -1,0 +1,157 @@
+//! Probes the routes of a stack before and after a deployment, which fails if it has broken one.
+//!
+//! The release analysis compares two versions on one route. It can't see a second route, a first
+//! deployment, or a migration after which both versions fail. Nothing is rolled back here.
+
+use crate::client::Client;
+use crate::error::Result;
+use crate::wait::{Changes, Look, wait_until};
+use shoal_wire::v1::stack::{DeployOptions, PROBE_ROUTES, RouteProbe};
+use std::time::{Duration, Instant};
+
+/// A site that hangs must not hold up the deployment that repairs it.
+const BASELINE_WAIT_MAX: Duration = Duration::from_secs(3);
+const PERIOD: Duration = Duration::from_secs(1);
+/// How long a route must keep failing.
+const ERROR_LASTS: Duration = Duration::from_secs(10);
+/// The same for the responses of a program that may still be starting.
+const START_LASTS: Duration = Duration::from_secs(60);
+
+/// What the routes responded before the deployment.
+pub(super) enum Baseline {
+    Known(Vec<RouteProbe>),
+    /// They did not respond in time, so no failure is known to be the deployment's.
+    Unknown,
+    /// A rollback, and a deployment after a failed one, are meant to repair the site. They fail
+    /// even if it was broken before.
+    Irrelevant,
+}
+
+/// A route that does not work.
+pub(super) struct Broken {
+    pub(super) probe: RouteProbe,
+    /// It worked before the deployment, or is new.
+    pub(super) is_new: bool,
+}
+
+/// Probes the routes once. A daemon that can't do that reports no route.
+pub(super) async fn probe(client: &Client, stack: &str) -> Vec<RouteProbe> {
+    client.v1(&PROBE_ROUTES, &[stack]).send().await.unwrap_or_default()
+}
+
+/// Probes the routes before a deployment.
+pub(super) async fn baseline(client: &Client, stack: &str, options: &DeployOptions) -> Baseline {
+    if options.plan || options.eager {
+        return Baseline::Unknown;
+    }
+    let probes = tokio::time::timeout(BASELINE_WAIT_MAX, client.v1(&PROBE_ROUTES, &[stack]).send());
+    probes.await.ok().and_then(Result::ok).map_or(Baseline::Unknown, Baseline::Known)
+}
+
+/// Probes the routes until all work, or those that don't have failed for long enough. `first` has
+/// the first round.
+pub(super) async fn broken(
+    client: &Client,
+    stack: &str,
+    before: &Baseline,
+    first: Vec<RouteProbe>,
+) -> Vec<Broken> {
+    let mut first = Some(first);
+    let began = Instant::now();
+    let mut is_explained = false;
+    let outcome = wait_until(Changes::every(PERIOD), async || {
+        let probes = match first.take() {
+            Some(probes) => probes,
+            None => probe(client, stack).await,
+        };
+        let broken = judge(before, &probes);
+        let awaited = broken.iter().find(|it| began.elapsed() < it.patience());
+        let Some(awaited) = awaited else { return Ok(Look::Done(broken)) };
+        if began.elapsed() >= ERROR_LASTS && !std::mem::replace(&mut is_explained, true) {
+            eprintln!("Waiting for {awaited}");
+        }
+        Ok(Look::Pending)
+    });
+    outcome.await.unwrap_or_default()
+}
+
+fn judge(before: &Baseline, probes: &[RouteProbe]) -> Vec<Broken> {
+    let is_error = |probe: &RouteProbe| probe.status.is_none_or(|status| status >= 500);
+    let is_served = |probe: &RouteProbe| probe.status.is_some_and(|status| status < 400);
+    let path = |probe: &RouteProbe| probe.route.split_once('/').map(|(_, path)| path.to_owned());
+    let broken = probes.iter().filter_map(|probe| {
+        let (earlier, is_known) = match before {
+            Baseline::Known(all) => (all.iter().find(|old| old.route == probe.route), true),
+            Baseline::Unknown => (None, false),
+            Baseline::Irrelevant => (None, true),
+        };
+        // Django answers 400 to a host name that its settings lack. Servers for other protocols
+        // answer 400 to every `GET`, so it counts only beside a better response.
+        let is_twin = |other: &&RouteProbe| {
+            (&other.service, other.port, path(other)) == (&probe.service, probe.port, path(probe))
+        };
+        let is_refused = matches!(probe.status, Some(400 | 421))
+            && earlier.into_iter().chain(probes.iter().filter(is_twin)).any(is_served);
+        let was_broken = earlier.is_some_and(|old| is_error(old) || old.status == probe.status);
+        let is_new = is_known && !was_broken;
+        (is_error(probe) || is_refused).then(|| Broken { probe: probe.clone(), is_new })
+    });
+    broken.collect()
+}
+
+impl Broken {
+    const fn patience(&self) -> Duration {
+        match self.probe.status {
+            None | Some(502..=504) if self.is_new => START_LASTS,
+            _ => ERROR_LASTS,
+        }
+    }
+}
+
+/// `route `shop.example.com`, for which `shop_web` responds with status 500`
+impl std::fmt::Display for Broken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let RouteProbe { route, service, port, status } = &self.probe;
+        write!(f, "route `{route}`, for which `{service}` ")?;
+        match status {
+            Some(status) => write!(f, "responds with status {status}"),
+            None => write!(f, "does not respond at port {port}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads words such as `a=200`. A status of 0 stands for no response.
+    fn probes(text: &str) -> Vec<RouteProbe> {
+        let pairs = text.split_whitespace().map(|word| word.split_once('=').unwrap());
+        let all = pairs.map(|(route, status)| RouteProbe {
+            route: route.to_owned(),
+            status: status.parse().ok().filter(|status| *status > 0),
+            ..RouteProbe::default()
+        });
+        all.collect()
+    }
+
+    #[test]
+    fn a_deployment_answers_only_for_the_routes_that_it_has_broken() {
+        for (before, after, expected) in [
+            ("a=200", "a=500", "a!"),
+            ("", "a=200 b=0", "b!"),
+            ("a=200", "a=302 b=400", "b!"),
+            ("a=200 b=200", "a=400 b=400", "a! b!"),
+            ("a=500", "a=503", "a"),
+            ("a=200 b=400", "a=200 b=400", "b"),
+            ("a=200", "a=404", ""),
+            ("", "a=400 b=403", ""),
+            ("", "a=200 a/socket=400", ""),
+        ] {
+            let broken = judge(&Baseline::Known(probes(before)), &probes(after));
+            let mark = |it: &Broken| it.probe.route.clone() + if it.is_new { "!" } else { "" };
+            assert_eq!(Vec::from_iter(broken.iter().map(mark)).join(" "), expected, "{after}");
+        }
+        assert!(!judge(&Baseline::Unknown, &probes("a=500"))[0].is_new);
+    }
+}

@@ -1,0 +1,39 @@
+//! The services of a stack that its version does not have.
+
+use shoal_model::stack::{Content, DeploymentState, Item, Stack};
+use shoal_model::{Service, ServiceSpec};
+use shoal_store::State;
+
+/// The name of the service that the item declares, also for a profile that is not enabled.
+pub(crate) fn declared(item: &Item) -> Option<&String> {
+    match &item.content {
+        Content::Service(service) => Some(&service.spec.name),
+        Content::Disabled(name) => Some(name),
+        Content::File(_)
+        | Content::Network(_)
+        | Content::Secret(_)
+        | Content::Template(_)
+        | Content::Fillings(_)
+        | Content::BuildLog(_) => None,
+    }
+}
+
+/// The stack of a service that was left out of a completed deployment. After a failed one, the
+/// service may be the only one that works.
+pub fn stack_of<'a>(state: &'a State, service: &Service) -> Option<&'a Stack> {
+    let (stack, name) = (state.stack_by_name(service.stack()?)?, &service.spec.name);
+    let is_orphan = stack.current.state == DeploymentState::Completed
+        && !stack.is_removing
+        && stack.deployment.members.iter().all(|member| member.name != *name)
+        && !state
+            .parts_of(stack.current.deployment_id)
+            .any(|part| declared(&part.item) == Some(name));
+    is_orphan.then_some(stack)
+}
+
+/// Whether `new` is the left-out service `old` under another name: it does not exist yet, and has
+/// one of its routes. A route has only one service, so `old` is then removed without `--prune`.
+pub(crate) fn is_renamed(state: &State, old: &Service, new: &ServiceSpec) -> bool {
+    let is_olds = |key| state.own_route(key).is_some_and(|route| route.service.id == old.id);
+    state.service_by_name(&new.name).is_none() && new.routes.iter().any(|it| is_olds(&it.key))
+}
