@@ -56,14 +56,13 @@ pub(super) async fn broken(
     before: &Baseline,
     first: Vec<RouteProbe>,
 ) -> Vec<Broken> {
-    let mut first = Some(first);
+    let (mut probes, mut is_first) = (first, true);
     let began = Instant::now();
     let mut is_explained = false;
     let outcome = wait_until(Changes::every(PERIOD), async || {
-        let probes = match first.take() {
-            Some(probes) => probes,
-            None => probe(client, stack).await,
-        };
+        if !std::mem::take(&mut is_first) {
+            update(&mut probes, probe(client, stack).await);
+        }
         let broken = judge(before, &probes);
         let awaited = broken.iter().find(|it| began.elapsed() < it.patience());
         let Some(awaited) = awaited else { return Ok(Look::Done(broken)) };
@@ -73,6 +72,13 @@ pub(super) async fn broken(
         Ok(Look::Pending)
     });
     outcome.await.unwrap_or_default()
+}
+
+/// Only a response replaces the last one. A round lacks a route if the daemon has not answered or
+/// the route's tasks have crashed, and neither shows that the route works.
+fn update(probes: &mut Vec<RouteProbe>, round: Vec<RouteProbe>) {
+    probes.retain(|old| round.iter().all(|new| new.route != old.route));
+    probes.extend(round);
 }
 
 fn judge(before: &Baseline, probes: &[RouteProbe]) -> Vec<Broken> {
@@ -133,6 +139,15 @@ mod tests {
             ..RouteProbe::default()
         });
         all.collect()
+    }
+
+    #[test]
+    fn a_route_that_a_round_lacks_stays_broken() {
+        for (round, broken) in [("", 1), ("b=200", 1), ("a=200", 0)] {
+            let mut all = probes("a=500 b=200");
+            update(&mut all, probes(round));
+            assert_eq!(judge(&Baseline::Irrelevant, &all).len(), broken, "{round}");
+        }
     }
 
     #[test]
