@@ -17,7 +17,7 @@ fn every_suggested_command_has_only_subcommands_and_flags_that_exist() {
     assert!(commands.len() > 300, "only {} commands were found", commands.len());
     let wrong: Vec<_> = commands.iter().filter(|line| !is_valid(&root, line)).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
-    for line in ["svc run-now --overlap replace job", "volume mend data", "svc ps -Z"] {
+    for line in ["svc run-now --overlap replace job", "volume repair data", "svc ps -Z"] {
         assert!(!is_valid(&root, line), "{line}");
     }
 }
