@@ -8,6 +8,7 @@ use crate::task::placement_admits;
 use crate::task_data::is_abandoned;
 use shoal_model::node::DRAIN_TIMEOUT_DEFAULT;
 use shoal_model::spec::OnPartition;
+use shoal_model::task::ExitRecord;
 use shoal_model::{Availability, ServiceMode, Task, TaskState};
 use shoal_store::{State, holds_node};
 use std::time::Duration;
@@ -87,8 +88,12 @@ pub(crate) fn eviction(state: &State, task: &Task, now: Moment) -> Option<Reason
 }
 
 /// Whether an evicted job is left to finish. One that has failed makes its next attempt elsewhere.
+///
+/// A node reports a container's exit before the task's final state, so a job that has just
+/// succeeded can still be `Running`, without a process.
 pub(super) fn may_finish(job: &Task) -> bool {
-    job.status.exits.is_empty() || job.status.container.as_ref().is_some_and(|it| it.pid != 0)
+    job.status.exits.last().is_none_or(ExitRecord::is_success)
+        || job.status.container.as_ref().is_some_and(|it| it.pid != 0)
 }
 
 fn is_faulty(inputs: &Inputs<'_>, task: &Task) -> bool {

@@ -33,6 +33,21 @@ fn crash_again_and_again(world: &mut World, service: &str) {
     report(world, service, |status| status.exits = vec![exit.clone(); EXITS_KEPT_MAX]);
 }
 
+/// A node reports a container's exit first, and the task's final state afterwards.
+#[test]
+fn a_drain_repeats_a_job_only_if_its_container_has_failed() {
+    for (exit_code, expected) in [(0, "= batch.1@a"), (1, "= batch.1@b")] {
+        let mut world = World::new();
+        play(&mut world, "history 0, node a, service batch 1 job=1, node b, drain a");
+        let (at, cause) = (world.wall(), ExitCause::Program);
+        let exit = ExitRecord { container_id: None, at, exit_code, reason: String::new(), cause };
+        report(&mut world, "batch", |status| {
+            (status.exits, status.container) = (vec![exit.clone()], None);
+        });
+        play(&mut world, &format!("wait 10, {expected}"));
+    }
+}
+
 #[test]
 fn the_node_with_the_most_broken_paths_is_blamed() {
     let mut world = World::new();
