@@ -226,6 +226,8 @@ objects! {
         port: u16,
         /// The HTTP status. Null if there was no response within 10 s.
         status: Option<u16>,
+        /// Whether the service has a ready task. If not, no probe was sent.
+        has_task: bool,
     }
 
     /// What the next version of a stack builds on.

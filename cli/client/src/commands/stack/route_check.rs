@@ -5,7 +5,7 @@
 
 use crate::client::Client;
 use crate::error::Result;
-use crate::wait::{Changes, Look, wait_until};
+use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::v1::stack::{DeployOptions, PROBE_ROUTES, RouteProbe};
 use std::time::{Duration, Instant};
 
@@ -34,9 +34,15 @@ pub(super) struct Broken {
     pub(super) is_new: bool,
 }
 
-/// Probes the routes once. A daemon that can't do that reports no route.
-pub(super) async fn probe(client: &Client, stack: &str) -> Vec<RouteProbe> {
-    client.v1(&PROBE_ROUTES, &[stack]).send().await.unwrap_or_default()
+/// Probes the routes once. A daemon that is too old for that reports no route.
+///
+/// # Errors
+/// No manager has responded, even after retries.
+pub(super) async fn probe(client: &Client, stack: &str) -> Result<Vec<RouteProbe>> {
+    match retry(client, async || client.v1(&PROBE_ROUTES, &[stack]).send().await).await {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        probes => probes,
+    }
 }
 
 /// Probes the routes before a deployment.
@@ -61,7 +67,7 @@ pub(super) async fn broken(
     let mut is_explained = false;
     let outcome = wait_until(Changes::every(PERIOD), async || {
         if !std::mem::take(&mut is_first) {
-            update(&mut probes, probe(client, stack).await);
+            update(&mut probes, probe(client, stack).await.unwrap_or_default());
         }
         let broken = judge(before, &probes);
         let awaited = broken.iter().find(|it| began.elapsed() < it.patience());
@@ -74,8 +80,8 @@ pub(super) async fn broken(
     outcome.await.unwrap_or_default()
 }
 
-/// Only a response replaces the last one. A round lacks a route if the daemon has not answered or
-/// the route's tasks have crashed, and neither shows that the route works.
+/// Only a response replaces the last one. A round lacks a route if no manager or no proxy has
+/// responded, and that does not show that the route works.
 fn update(probes: &mut Vec<RouteProbe>, round: Vec<RouteProbe>) {
     probes.retain(|old| round.iter().all(|new| new.route != old.route));
     probes.extend(round);
@@ -91,6 +97,11 @@ fn judge(before: &Baseline, probes: &[RouteProbe]) -> Vec<Broken> {
             Baseline::Unknown => (None, false),
             Baseline::Irrelevant => (None, true),
         };
+        // An outage that this deployment has not caused is reported by its condition.
+        if !probe.has_task && (!is_known || earlier.is_some_and(|old| !old.has_task)) {
+            return None;
+        }
+        let earlier = earlier.filter(|old| old.has_task);
         // Django answers 400 to a host name that its settings lack. Servers for other protocols
         // answer 400 to every `GET`, so it counts only beside a better response.
         let is_twin = |other: &&RouteProbe| {
@@ -117,11 +128,12 @@ impl Broken {
 /// `route `shop.example.com`, for which `shop_web` responds with status 500`
 impl std::fmt::Display for Broken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let RouteProbe { route, service, port, status } = &self.probe;
+        let RouteProbe { route, service, port, status, has_task } = &self.probe;
         write!(f, "route `{route}`, for which `{service}` ")?;
         match status {
             Some(status) => write!(f, "responds with status {status}"),
-            None => write!(f, "does not respond at port {port}"),
+            None if *has_task => write!(f, "does not respond at port {port}"),
+            None => write!(f, "has no ready task"),
         }
     }
 }
@@ -130,12 +142,13 @@ impl std::fmt::Display for Broken {
 mod tests {
     use super::*;
 
-    /// Reads words such as `a=200`. A status of 0 stands for no response.
+    /// Reads words such as `a=200`. A status of 0 stands for no response, and `-` for no task.
     fn probes(text: &str) -> Vec<RouteProbe> {
         let pairs = text.split_whitespace().map(|word| word.split_once('=').unwrap());
         let all = pairs.map(|(route, status)| RouteProbe {
             route: route.to_owned(),
             status: status.parse().ok().filter(|status| *status > 0),
+            has_task: status != "-",
             ..RouteProbe::default()
         });
         all.collect()
@@ -160,6 +173,8 @@ mod tests {
             ("a=500", "a=503", "a"),
             ("a=200 b=400", "a=200 b=400", "b"),
             ("a=200", "a=404", ""),
+            ("a=200", "a=- b=-", "a! b!"),
+            ("a=- b=-", "a=- b=500", "b!"),
             ("", "a=400 b=403", ""),
             ("", "a=200 a/socket=400", ""),
         ] {

@@ -9,6 +9,7 @@ use crate::commands::explain::harmless;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::human;
+use crate::wait::retry;
 use shoal_model::Timestamp;
 use shoal_model::error::escaped;
 use shoal_model::quote::with_quote;
@@ -43,10 +44,10 @@ impl Outcome {
 }
 
 /// Checks the routes against those `before`, and prints the lines, if the deployment has completed.
-/// A question that fails only shortens them.
+/// A failed query for the addresses or the conditions only shortens them.
 ///
 /// # Errors
-/// The deployment has broken a route.
+/// The deployment has broken a route, or the routes could not be checked.
 pub(super) async fn show(
     client: &Client,
     stack: &str,
@@ -58,15 +59,21 @@ pub(super) async fn show(
         return Ok(());
     }
     let (status, probes, services, routes, health) = tokio::join!(
-        watch::status(client, stack),
+        retry(client, async || watch::status(client, stack).await),
         route_check::probe(client, stack),
         objects::services(client, stack),
         client.v1(&ROUTES, &[]).query(&RoutesQuery::default()).send(),
         client.v1(&STATUS, &[]).send(),
     );
-    let status = status.unwrap_or_default();
+    let unchecked = |error| {
+        CliError::NotConverged(format!(
+            "the deployment has ended, but its routes could not be checked: {error}\nNext: run \
+             the same command again"
+        ))
+    };
+    let status = status.map_err(unchecked)?;
     let Some(heading) = heading(stack, &status, outcome) else { return Ok(()) };
-    let broken = route_check::broken(client, stack, before, probes).await;
+    let broken = route_check::broken(client, stack, before, probes.map_err(unchecked)?).await;
     if broken.iter().any(|route| route.is_new) {
         let reason = Vec::from_iter(broken.iter().map(|route| format!("it has broken {route}")));
         let deployment_id = outcome.deployment_id.clone();

@@ -28,9 +28,9 @@ use shoal_model::control::request::{
     ListLockedStacks, ListPreviews, ListRoutes, ListStacks, PromoteStack, RemoveStack,
     RollBackStack, StageStack, TearDownStack,
 };
-use shoal_model::control::{Deployed, PlannedChange, ServiceView, SparedService};
+use shoal_model::control::{Deployed, PlannedChange, RouteState, ServiceView, SparedService};
 use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
-use shoal_model::route_probe::{self, ProbeRoutes};
+use shoal_model::route_probe::{self, ProbeRoutes, RouteResponses};
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::spec::NodeNetwork;
 use shoal_model::stack::{
@@ -142,27 +142,31 @@ async fn probe_routes(api: Api, call: V1) -> ApiResult<Vec<wire::RouteProbe>> {
     let own = own.filter(|it| it.stack() == Some(&call.name) && !it.spec.ignores_requests);
     let ids: BTreeSet<_> = own.map(|service| service.id).collect();
     routes.retain(|it| ids.contains(&it.service_id) && it.spec.leads_to_tasks());
-    routes.retain(|route| route.ready_tasks > 0);
+    routes.retain(|route| !matches!(route.state, RouteState::Stopped | RouteState::Closed));
     routes.truncate(route_probe::ROUTES_MAX);
-    let keys = routes.iter().map(|route| route.spec.key.clone()).collect();
+    let served = routes.iter().filter(|route| route.ready_tasks > 0);
+    let keys = served.map(|route| route.spec.key.clone()).collect();
     let question = ProbeRoutes { id: rand::random(), routes: keys };
-    nodes.retain(|view| !routes.is_empty() && !view.node.is_down());
+    nodes.retain(|view| !question.routes.is_empty() && !view.node.is_down());
     nodes.sort_by_key(|view| Some(view.node.id) != api.lifecycle.local().node_id);
+    let mut responses = RouteResponses::new();
     for view in nodes.iter().take(PROBING_NODES_MAX) {
-        let Ok(Some(responses)) = api.nodes().ask(Some(view.node.id), &question).await else {
-            continue;
-        };
-        let probes = routes.into_iter().filter_map(|route| {
-            Some(wire::RouteProbe {
-                status: *responses.get(&route.spec.key)?,
-                route: route.spec.key.to_string(),
-                service: route.service_name,
-                port: route.spec.port,
-            })
-        });
-        return Ok(probes.collect());
+        if let Ok(Some(answer)) = api.nodes().ask(Some(view.node.id), &question).await {
+            responses = answer;
+            break;
+        }
     }
-    Ok(Vec::new())
+    let probes = routes.into_iter().filter_map(|route| {
+        let has_task = route.ready_tasks > 0;
+        Some(wire::RouteProbe {
+            status: if has_task { *responses.get(&route.spec.key)? } else { None },
+            has_task,
+            route: route.spec.key.to_string(),
+            service: route.service_name,
+            port: route.spec.port,
+        })
+    });
+    Ok(probes.collect())
 }
 
 async fn promote(api: Api, call: V1) -> ApiResult<()> {
